@@ -38,6 +38,7 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_replica_of_a_promoted_server_follows_it_after_both_have_restarted,
     a_former_primary_sets_its_data_aside_and_follows_its_successor,
+    a_replica_under_quorum_keeps_its_data_until_an_operator_takes_its_advice,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence,
     a_primary_that_restarts_without_data_gets_them_back_from_its_replica,
@@ -504,6 +505,26 @@ fn a_former_primary_sets_its_data_aside_and_follows_its_successor(setup: &Setup)
 
     let copy = start_on_copy(&launch, &former)?;
     copy.client()?.expect("GET price", "$3\r\nold\r\n")
+}
+
+fn a_replica_under_quorum_keeps_its_data_until_an_operator_takes_its_advice(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = without_disk(setup);
+    let primary = launch.start()?;
+    let dir = stop(start_replica_with_keys(&with_aof(setup), &primary)?)?;
+    let primary = restart_empty(&launch, primary)?;
+    let strict = with_aof(setup).option("replication-mode", "quorum");
+    let mut replica = start_in_dir(&following(&strict, &primary), dir)?;
+    replica.wait_log("This replica keeps its own data")?;
+
+    let mut client = replica.client()?;
+    let follow = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    let refusal = client.say(&follow)?.text();
+    ensure!(refusal.contains("send REPLICAOF NO ONE first"), "{refusal}");
+    client.expect("REPLICAOF NO ONE", OK)?;
+    client.expect(&follow, OK)?;
+    await_replication(&replica)
 }
 
 fn the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence(

@@ -92,7 +92,7 @@ impl Replication {
                 "NOREPLICAS This server was suspended and may have been replaced as master."
             }
             ReplicationRestriction::BehindReplica => {
-                "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
+                "NOREPLICAS Recovering data from a replica. Try again later."
             }
             ReplicationRestriction::AwaitsLog => {
                 "LOADING The replication log has not confirmed that the data of this server are current. See replication_log_problem in INFO."

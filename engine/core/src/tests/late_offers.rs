@@ -1,7 +1,7 @@
 //! A primary has started empty, and a replica offers the lost data long afterwards.
 
 use super::migrate::ResolvingHost;
-use super::replication::{HISTORY, attach_replica, info, rig_with};
+use super::replication::{HISTORY, attach_replica, greet, info, rig_with};
 use super::*;
 
 /// Like `rig_with`, and with `recover-from-replica yes`.
@@ -34,6 +34,26 @@ fn a_primary_without_writes_tries_once_to_recover() {
     rig.advance_ms(60_000);
     assert!(offer_late(&mut rig).starts_with("-ERR"));
     assert_eq!(info(&mut rig, client, "role"), "master");
+}
+
+#[test]
+fn a_primary_waits_for_a_replica_that_is_busy_with_a_save() {
+    let (mut rig, client) = recovering_rig(&[]);
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    rig.advance_ms(2000);
+    let (source, asked) = greet(&mut rig);
+    assert!(asked.contains("PSYNC"), "{asked}");
+
+    for _ in 0..120 {
+        rig.send(source, b"\n");
+        rig.advance_ms(1000);
+    }
+    assert!(rig.run(client, &["GET k"]).starts_with("-NOREPLICAS"));
+
+    // The replica freezes, and `repl-timeout` passes.
+    rig.advance_ms(61_000);
+    rig.end_iteration();
+    assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
 }
 
 #[test]

@@ -91,10 +91,15 @@ pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
                 // The replica was promoted meanwhile.
                 return roles::keep_following(&mut server.ctx());
             }
+            // A source that is connected may be busy with another save. Only `repl-timeout` ends that wait.
+            let is_unreachable = matches!(
+                source.conn,
+                PrimaryConn::Down(_) | PrimaryConn::Connecting(_)
+            );
             let is_late = now.minus(since) >= replacement_wait(server);
             (
                 has_id && replication.backlog.end() >= offset,
-                is_stuck(source) && is_late,
+                is_unreachable && is_late,
             )
         }
     };
@@ -123,12 +128,4 @@ pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
         Target::PrimaryWithoutCatchingUp
     };
     roles::change(server, target);
-}
-
-fn is_stuck(source: &Upstream) -> bool {
-    if source.is_log() {
-        matches!(source.conn, PrimaryConn::Down(_))
-    } else {
-        !source.is_online() && !source.is_syncing()
-    }
 }

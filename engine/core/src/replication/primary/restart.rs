@@ -319,13 +319,8 @@ pub(super) fn replacement_wait(server: &ServerState) -> Micros {
 
 /// When the check for data lost in a restart must run next, unless an event comes first.
 pub(in crate::replication) fn next_restart_check(server: &ServerState) -> Micros {
-    let now = server.now.monotonic;
     let check = server.replication.restart_check();
-    if let Some(Goal::LostData { since, .. }) = server.replication.catch_up_goal() {
-        let end = since.plus(replacement_wait(server));
-        return if end > now { end } else { NEVER };
-    }
-    check.map_or(NEVER, |check| check.next_deadline(now))
+    check.map_or(NEVER, |check| check.next_deadline(server.now.monotonic))
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
