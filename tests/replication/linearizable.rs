@@ -33,6 +33,7 @@ one_poller! {
     a_clean_restart_keeps_the_vote_and_a_later_crash_does_not,
     a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards,
     a_restored_copy_of_a_stopped_member_has_no_vote,
+    a_member_that_cannot_read_how_far_it_had_synced_has_no_vote,
     a_new_replica_takes_the_place_of_a_lost_one,
     failover_swaps_the_roles_without_a_full_resync,
     an_operator_can_go_on_without_a_majority,
@@ -349,6 +350,21 @@ fn a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards(
     std::fs::write(&path, older)?;
     let mut server = start_in_dir(&shard.launch, dir)?;
     server.wait_log("The AOF has lost writes")?;
+    ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
+    Ok(())
+}
+
+fn a_member_that_cannot_read_how_far_it_had_synced_has_no_vote(setup: &Setup) -> Result<()> {
+    let mut shard = start_with_aofs(setup)?;
+    shard.servers[0].client()?.expect("SET owner bob", OK)?;
+    let dir = stop(shard.servers.remove(0))?;
+
+    // Not even root can read a link to itself.
+    let path = dir.path().join("quorum.conf.synced");
+    std::fs::remove_file(&path)?;
+    std::os::unix::fs::symlink(&path, &path)?;
+    let mut server = start_in_dir(&shard.launch, dir)?;
+    server.wait_log("Can't check whether the AOF has lost writes")?;
     ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
     Ok(())
 }

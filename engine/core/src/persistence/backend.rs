@@ -6,7 +6,7 @@
 
 use super::state::{PersistenceState, folder};
 use super::store::{Store, name_of};
-use super::text_file::{NO_SUCH_FILE, read_text, remove_file, replace_text};
+use super::text_file::{read_text_if_present, remove_file, replace_text};
 use dovetail_base::Now;
 use dovetail_config::{BackendName, Config};
 use dovetail_dataset::value::restore::Limits;
@@ -126,11 +126,8 @@ impl Marker {
     }
 
     fn read(&self, disk: &mut dyn Disk) -> DiskResult<Option<String>> {
-        match read_text(disk, &self.path) {
-            Ok(text) => Ok(Some(text.trim().to_owned())),
-            Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(None),
-            Err(error) => Err(error),
-        }
+        let text = read_text_if_present(disk, &self.path)?;
+        Ok(text.map(|text| text.trim().to_owned()))
     }
 
     /// Replaces the file atomically and durably.

@@ -66,5 +66,7 @@ pub(crate) use save::{FinishedSave, report_listpack_form};
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside, keep_room_for_aof};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
-pub(crate) use text_file::{append_text, read_text, remove_file, replace_text, with_file};
+pub(crate) use text_file::{
+    append_text, read_text, read_text_if_present, remove_file, replace_text, with_file,
+};
 pub(crate) use transfer_file::{Attempt, REMOVAL_TIME, check_transfer_room};

@@ -4,7 +4,7 @@ use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
 use std::path::Path;
 
 /// `ENOENT`.
-pub(super) const NO_SUCH_FILE: i32 = 2;
+const NO_SUCH_FILE: i32 = 2;
 
 /// Opens a file, calls `work`, and closes the file.
 pub(crate) fn with_file<T>(
@@ -31,6 +31,17 @@ pub(crate) fn read_text(disk: &mut dyn Disk, path: &Path) -> DiskResult<String> 
         }
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     })
+}
+
+/// Like [`read_text`], but `None` if there is no such file.
+///
+/// # Errors
+/// Any other error of the disk.
+pub(crate) fn read_text_if_present(disk: &mut dyn Disk, path: &Path) -> DiskResult<Option<String>> {
+    match read_text(disk, path) {
+        Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(None),
+        text => text.map(Some),
+    }
 }
 
 /// Appends all of `text` to an open file, without a sync.

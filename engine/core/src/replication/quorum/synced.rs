@@ -5,7 +5,7 @@
 //! so may lack its last lines after a power failure.
 //! Invariant: no line is ahead of what the AOF has had on disk, so no crash makes an intact AOF look truncated.
 
-use crate::persistence::{append_text, folder, read_text};
+use crate::persistence::{append_text, folder, read_text_if_present};
 use crate::server_state::ServerState;
 use dovetail_base::crc64::checksum;
 use dovetail_quorum::{Marker, Position, ShardId};
@@ -78,22 +78,25 @@ impl SyncedFile {
         }
     }
 
-    /// Whether the loaded AOF, which ends with `marker`, has lost changes that were synced. Logs it if so.
+    /// Whether the loaded AOF, which ends with `marker`, may have lost changes that were synced. Logs it if so.
     pub(super) fn reveals_loss(&self, server: &mut ServerState, marker: &Marker) -> bool {
         let disk = server.persistence.disk();
-        let text = read_text(&mut *disk.borrow_mut(), &self.path).unwrap_or_default();
-        let Some(synced) = text.split_inclusive('\n').rev().find_map(Line::parse) else {
-            return false;
+        let text = read_text_if_present(&mut *disk.borrow_mut(), &self.path);
+        let last_line = text.map(|text| text?.split_inclusive('\n').rev().find_map(Line::parse));
+        let end = marker.position;
+        let why = match last_line {
+            Ok(Some(Line { shard, position })) if shard == marker.shard && position > end => {
+                format!(
+                    "The AOF has lost writes: it ends at position {end}, but was synced up to {position}"
+                )
+            }
+            Err(error) => {
+                format!("Can't check whether the AOF has lost writes: {error}")
+            }
+            Ok(_) => return false,
         };
-        if synced.shard != marker.shard || synced.position <= marker.position {
-            return false;
-        }
 
-        let line = format!(
-            "The AOF has lost writes: it ends at position {}, but was synced up to {}. This server has no vote until it \
-             is in sync again",
-            marker.position, synced.position
-        );
+        let line = format!("{why}. This server has no vote until it is in sync again");
         server.host.log(log_event::QUORUM_PROBLEM, &line);
         true
     }
