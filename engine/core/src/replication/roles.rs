@@ -144,7 +144,10 @@ pub(crate) fn change_in_command(ctx: &mut ServerCtx<'_>, target: Target) {
             become_replica(ctx, upstream, Relation::Unknown);
         }
         Target::CatchUp(address, goal) => {
-            let policy = goal.data_loss_policy();
+            let policy = match goal {
+                Goal::LostData { .. } => DataLossPolicy::Everything,
+                Goal::Position { .. } => DataLossPolicy::LastWrites,
+            };
             let upstream = Upstream::new(address, Purpose::CatchUp(goal), policy, now);
             become_replica(ctx, upstream, Relation::Unknown);
         }
@@ -177,7 +180,7 @@ fn become_primary(ctx: &mut ServerCtx<'_>, target: &Target) {
     let is_recovery = replication.is_copying_lost_data();
     let has_followed_log = replication.primary().is_some_and(Upstream::is_log);
     replication.abandon_repair(ctx.rng);
-    let old_role = std::mem::replace(&mut replication.role.0, Role::Primary(Leading::new(now)));
+    let old_role = std::mem::replace(&mut replication.role.0, Role::Primary(Leading::default()));
     replication.enter_quorum_stage(now);
 
     // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.
@@ -286,9 +289,6 @@ pub(crate) fn start_streaming(ctx: &mut ServerCtx<'_>) {
     flush_propagation(ctx);
     ctx.server.replication.is_streaming = true;
     ctx.server.replication.last_change = Some(ctx.server.replication.backlog.end());
-    if let Some(leading) = ctx.server.replication.role.leading_mut() {
-        leading.no_replicas_since = None;
-    }
     update_recording(ctx);
     debug_assert!(
         ctx.propagation.complete_units().is_empty(),

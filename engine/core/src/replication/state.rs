@@ -472,16 +472,9 @@ impl Replication {
     }
 
     /// Removes a replica whose connection was closed.
-    pub(super) fn remove_replica(&mut self, conn: ConnId, now: Micros) {
-        if let Some(replica) = self.replicas.remove(conn) {
+    pub(super) fn remove_replica(&mut self, conn: ConnId) {
+        if self.replicas.remove(conn).is_some() {
             self.ack_policy.on_replica_gone(conn);
-            // Some clients send REPLCONF and never ask for changes: they do not keep the backlog alive.
-            if replica.stage != Stage::Handshaking
-                && self.replicas.iter().next().is_none()
-                && let Some(leading) = self.role.leading_mut()
-            {
-                leading.no_replicas_since = Some(now);
-            }
         }
     }
 

@@ -8,7 +8,6 @@ use crate::replication::Replication;
 use crate::replication::replica::primary_state::{PrimaryConn, Upstream};
 use crate::replication::roles::{self, Purpose, Target};
 use crate::replication::stream::history::ReplicationId;
-use crate::replication::trust::DataLossPolicy;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::NodeId;
@@ -32,15 +31,6 @@ pub(crate) enum Goal {
         position: Option<Position>,
         node: Option<NodeId>,
     },
-}
-
-impl Goal {
-    pub(in crate::replication) const fn data_loss_policy(self) -> DataLossPolicy {
-        match self {
-            Self::LostData { .. } => DataLossPolicy::Everything,
-            Self::Position { .. } => DataLossPolicy::LastWrites,
-        }
-    }
 }
 
 impl Replication {

@@ -25,8 +25,8 @@ pub(in crate::replication) struct Leading {
     pub(in crate::replication) changes_at_empty_start: Option<u64>,
     /// Whether a write command has run, even one that has changed nothing.
     pub(in crate::replication) has_run_write: bool,
-    /// Since when there have been no replicas.
-    pub(in crate::replication) no_replicas_since: Option<Micros>,
+    /// Since when nobody has needed the backlog, to the second.
+    pub(in crate::replication) backlog_unused_since: Option<Micros>,
     /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
     pub(in crate::replication) replica_only: Vec<u8>,
     /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
@@ -34,14 +34,6 @@ pub(in crate::replication) struct Leading {
 }
 
 impl Leading {
-    /// The state of a replica that was just promoted.
-    pub(in crate::replication) fn new(now: Micros) -> Self {
-        Self {
-            no_replicas_since: Some(now),
-            ..Self::default()
-        }
-    }
-
     /// Takes no data back from now on.
     pub(in crate::replication) fn end_restart_check(&mut self) {
         self.check = None;

@@ -354,9 +354,6 @@ pub(in crate::replication) fn begin_role(
 
     if let Some(position) = position {
         server.replication.resume(position);
-        if let Some(leading) = server.replication.role.leading_mut() {
-            leading.no_replicas_since = Some(server.now.monotonic);
-        }
         if replicaof.is_none() {
             // Replicas that are at this offset can resync partially. New changes get a new replication id, because
             // the former primary may have made different changes after this offset.

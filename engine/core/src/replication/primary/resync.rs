@@ -541,6 +541,6 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
         server.persistence.disk().borrow_mut().close(copying.file);
     }
     await_return(server, id);
-    server.replication.remove_replica(id, server.now.monotonic);
+    server.replication.remove_replica(id);
     server.update_restriction();
 }

@@ -328,27 +328,29 @@ fn end_full_resync(server: &mut ServerState, row: &Replica) {
 
 /// Frees the backlog if there has been no replica for `repl-backlog-ttl`.
 fn free_unused_backlog(server: &mut ServerState) {
-    let ttl = server.config.replication.repl_backlog_ttl_secs;
-    let is_old = |since: Micros| server.now.monotonic.minus(since) > Micros::from_secs(ttl);
-    let is_alone = server.replication.replicas.iter().next().is_none();
+    let (replication, now) = (&mut server.replication, server.now.monotonic);
     // A replication log comes back, however long its broker is down.
-    let is_wanted = !is_alone
-        || server.replication.waits_for_acks()
-        || server.replication.has_confirming_link();
-    if ttl == 0 || is_wanted || !server.replication.streams() {
+    let is_wanted = replication.replicas.iter().next().is_some()
+        || replication.waits_for_acks()
+        || replication.has_confirming_link();
+    let Some(leading) = replication.role.leading_mut() else {
         return;
-    }
-    let leading = server.replication.role.leading();
-    if leading
-        .and_then(|it| it.no_replicas_since)
-        .is_some_and(is_old)
+    };
+    let since = leading.backlog_unused_since.unwrap_or(now);
+    leading.backlog_unused_since = (replication.is_streaming && !is_wanted).then_some(since);
+
+    let ttl = server.config.replication.repl_backlog_ttl_secs;
+    let is_old = |since| now.minus(since) >= Micros::from_secs(ttl);
+    if ttl > 0
+        && leading
+            .backlog_unused_since
+            .take_if(|since| is_old(*since))
+            .is_some()
     {
-        let id = ReplicationId::draw(&mut server.rng);
-        let replication = &mut server.replication;
         // After a restart, this shows a replica of the old stream that the keys which only it has were deleted, and not lost.
         let end = replication.backlog.end();
         replication.ancestors.add(replication.history.id, end);
-        replication.end_stream(id);
+        replication.end_stream(ReplicationId::draw(&mut server.rng));
         update_recording(&mut server.ctx());
         let line =
             format!("Replication backlog freed after {ttl} seconds without connected replicas.");
