@@ -493,8 +493,9 @@ fn a_former_primary_sets_its_data_aside_and_follows_its_successor(setup: &Setup)
     let first = without_disk(setup).start()?;
     let former = start_replica_with_keys(&launch, &first)?;
     await_field(&mut former.client()?, "full_sync_unsaved", "0")?;
-    former.client()?.expect("REPLICAOF NO ONE", OK)?;
-    former.client()?.expect("SET price old", OK)?;
+    for request in ["REPLICAOF NO ONE", "SET price old", "SAVE"] {
+        former.client()?.expect(request, OK)?;
+    }
     let dir = stop(former)?;
 
     // A start script has asked Sentinel for the primary, which has lost its data in a crash.
