@@ -37,7 +37,7 @@ fn a_primary_without_writes_tries_once_to_recover() {
 }
 
 #[test]
-fn a_primary_waits_for_a_replica_that_is_busy_with_a_save() {
+fn a_primary_waits_for_a_replica_that_is_busy() {
     let (mut rig, client) = recovering_rig(&[]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
     rig.advance_ms(2000);
@@ -48,6 +48,22 @@ fn a_primary_waits_for_a_replica_that_is_busy_with_a_save() {
         rig.send(source, b"\n");
         rig.advance_ms(1000);
     }
+    assert!(rig.run(client, &["GET k"]).starts_with("-NOREPLICAS"));
+
+    // One lost connection is no reason to give up, and neither is a replica that runs a script or loads its files.
+    rig.closed(source);
+    for error in ["-BUSY script\r\n", "-LOADING files\r\n"] {
+        for _ in 0..10 {
+            rig.advance_ms(1000);
+            let source = rig.last_outbound_peer();
+            rig.connected(source, Ok(()));
+            rig.end_iteration();
+            rig.send(source, error.as_bytes());
+            rig.end_iteration();
+        }
+    }
+    rig.advance_ms(1000);
+    greet(&mut rig);
     assert!(rig.run(client, &["GET k"]).starts_with("-NOREPLICAS"));
 
     // The replica freezes, and `repl-timeout` passes.

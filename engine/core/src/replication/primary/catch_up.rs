@@ -20,12 +20,8 @@ const SILENCE_MAX: Micros = Micros::from_secs(3);
 /// What a primary must have before it leads again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// The stream `id` up to `offset`, which it has lost in its restart, and has asked for `since` that time.
-    LostData {
-        id: ReplicationId,
-        offset: u64,
-        since: Micros,
-    },
+    /// The stream `id` up to `offset`, which it has lost in its restart.
+    LostData { id: ReplicationId, offset: u64 },
     /// The position of a nominee's replica, which is this `node` of the cluster.
     Position {
         position: Option<Position>,
@@ -75,22 +71,19 @@ pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
             replication.marker().map(|marker| marker.position) >= position,
             source.has_failed() || now.minus(source.last_heard) > SILENCE_MAX,
         ),
-        Goal::LostData { id, offset, since } => {
+        Goal::LostData { id, offset } => {
             let has_id = replication.id() == id;
             if source.is_online() && !source.is_log() && !has_id {
                 // The replica was promoted meanwhile.
                 return roles::keep_following(&mut server.ctx());
             }
-            // A source that is connected may be busy with another save. Only `repl-timeout` ends that wait.
-            let is_unreachable = matches!(
+            // Only `repl-timeout` ends the wait for a source that is connected, because it may be saving.
+            let is_down = matches!(
                 source.conn,
                 PrimaryConn::Down(_) | PrimaryConn::Connecting(_)
             );
-            let is_late = now.minus(since) >= replacement_wait(server);
-            (
-                has_id && replication.backlog.end() >= offset,
-                is_unreachable && is_late,
-            )
+            let has_failed = is_down && now.minus(source.last_busy) >= replacement_wait(server);
+            (has_id && replication.backlog.end() >= offset, has_failed)
         }
     };
     let has_all = has_all && source.is_online();

@@ -265,8 +265,8 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     } else if has_new_data && !has_arbiter(server) {
         return end_check(server);
     } else {
-        let (id, offset, since) = (offer.id, offer.offset, server.now.monotonic);
-        let goal = Goal::LostData { id, offset, since };
+        let Offer { id, offset, .. } = offer;
+        let goal = Goal::LostData { id, offset };
         roles::change(server, Target::CatchUp((offer.host, offer.port), goal));
         format!("Recovering the data that this server has lost from {address}")
     };

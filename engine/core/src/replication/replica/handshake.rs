@@ -139,6 +139,8 @@ pub struct Handshake {
     pub(in crate::replication) offer_reply: Option<OfferReply>,
     /// The reply to this replica's last report, until it is taken.
     pub(in crate::replication) quorum_reply: Option<Vec<u8>>,
+    /// Whether the primary has shown that it is busy with a save, a script or a load.
+    pub(super) is_primary_busy: bool,
     /// Whether this replica has sent a report, and no PSYNC yet.
     is_voting: bool,
     /// Since when this replica has waited for a majority to confirm the primary, in order to repair its keys.
@@ -278,6 +280,7 @@ impl Handshake {
         // A busy primary sends empty lines to keep the connection alive.
         while self.line.is_empty() && bytes.first().is_some_and(|first| *first == b'\n') {
             *bytes = &bytes[1..];
+            self.is_primary_busy = true;
         }
 
         let Some(end) = memchr::memchr(b'\n', bytes) else {
@@ -332,6 +335,7 @@ impl Handshake {
             || String::from_utf8_lossy(&line[..line.len().min(QUOTED_BYTES_MAX)]).into_owned();
         let bad = || HandshakeEvent::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
         let is_error = line.first() == Some(&b'-');
+        self.is_primary_busy |= line.starts_with(b"-BUSY") || line.starts_with(b"-LOADING");
 
         match self.requests.pop_front() {
             Some(Request::Ping) if is_error && !is_auth_required(line) => {

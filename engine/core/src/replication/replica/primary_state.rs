@@ -201,6 +201,8 @@ pub(crate) struct Upstream {
     pub(in crate::replication) conn: PrimaryConn,
     /// When the primary last sent something.
     pub(in crate::replication) last_heard: Micros,
+    /// When the primary was last heard while it was busy or sent a snapshot, on a connection that has failed since.
+    pub(in crate::replication) last_busy: Micros,
     /// How long an attempt to connect may take, unless `repl-timeout` is shorter.
     connect_timeout: Micros,
     /// Since when the replica has not been online.
@@ -262,6 +264,7 @@ impl Upstream {
             peer: None,
             conn: PrimaryConn::Down(now),
             last_heard: now,
+            last_busy: now,
             connect_timeout: FIRST_CONNECT_TIMEOUT,
             down_since: now,
             online_since: now,
@@ -611,6 +614,9 @@ impl Upstream {
             "the log would not say why the connection has ended"
         );
 
+        if self.is_syncing() || self.handshake().is_some_and(|it| it.is_primary_busy) {
+            self.last_busy = self.last_heard;
+        }
         self.connect_timeout = if self.is_connect_overdue(now) {
             self.connect_timeout.times(2)
         } else {
