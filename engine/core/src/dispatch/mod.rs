@@ -64,7 +64,7 @@ use crate::tiering::{Fetching, fetch_now};
 use crate::tracking::{note_read_keys, prefetch_read_key};
 use checks::admit;
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_command::{CmdError, CommandId, Flags};
+use dovetail_command::{CmdError, CommandId};
 use dovetail_resp::{Args, Reply};
 use propagate::{begin_record, expire_elements_before};
 use reply_limit::run_with_reply_limit;
@@ -235,9 +235,6 @@ impl Dispatcher<'_> {
                 ctx.server.stats.count_earlier(computed_ns);
             }
             finish_command(ctx, command, args, result, start);
-            if row.flags.intersects(Flags::WRITE) {
-                ctx.server.replication.note_write();
-            }
         }
 
         if ctx.keyspace.has_changes() {

@@ -53,6 +53,9 @@ pub(crate) fn finish_command(
     let nanos = measured_ns.saturating_sub(start.began_ns);
     ctx.measured_ns = measured_ns;
     ctx.server.stats.record(command, nanos);
+    if ctx.commands.row(command).flags.intersects(Flags::WRITE) {
+        ctx.server.replication.note_write();
+    }
     if let Err(error) = result {
         ctx.server.stats.count_failed(command, 1);
         reply_with_failure(ctx, command, args, &error);

@@ -99,6 +99,7 @@ fn a_write_or_an_operator_keeps_the_primary_empty() {
     for (requests, error) in [
         (["SET k v", "DEL k"].as_slice(), "-ERR"),
         (&["FLUSHALL"], "-ERR"),
+        (&["BLPOP missing 1"], "-ERR"),
         (&["DEL missing"], "-ERR"),
         (&["MULTI", "SREM missing member", "EXEC"], "-ERR"),
         (&["EVAL \"redis.call('DEL', 'missing')\" 0"], "-ERR"),
@@ -109,6 +110,7 @@ fn a_write_or_an_operator_keeps_the_primary_empty() {
         let (mut rig, client) = recovering_rig(&[]);
         rig.run(client, requests);
         assert!(offer_late(&mut rig).starts_with(error), "{requests:?}");
+        rig.received(client);
         assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
     }
 }

@@ -725,6 +725,17 @@ fn a_client_that_only_sends_replconf_does_not_keep_the_backlog() {
 }
 
 #[test]
+fn even_a_short_connection_of_a_replica_keeps_the_backlog() {
+    let (mut rig, client) = rig_with(&[(b"repl-backlog-ttl", b"60")]);
+    for _ in 0..3 {
+        let replica = attach_replica(&mut rig, 7001);
+        rig.closed(replica);
+        (0..50).for_each(|_| rig.advance_ms(1000));
+        assert_eq!(info(&mut rig, client, "repl_backlog_active"), "1");
+    }
+}
+
+#[test]
 fn changes_that_wait_for_a_replica_are_counted_once_and_not_as_data() {
     let (mut rig, client) = rig_with(&[(b"repl-backlog-size", b"100kb")]);
     let replica = attach_replica(&mut rig, 7001);

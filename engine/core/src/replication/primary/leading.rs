@@ -23,7 +23,7 @@ pub(in crate::replication) struct Leading {
     /// The dataset's change counter when this primary started empty. While the counter stays there, it has nothing to lose,
     /// and accepts a late offer of its lost data. `None` once it has acted on an offer, or was flushed.
     pub(in crate::replication) changes_at_empty_start: Option<u64>,
-    /// Whether a write command has run, even one that has changed nothing.
+    /// Whether a write command has run since the load, even one that has changed nothing.
     pub(in crate::replication) has_run_write: bool,
     /// Since when nobody has needed the backlog, to the second.
     pub(in crate::replication) backlog_unused_since: Option<Micros>,

@@ -87,6 +87,8 @@ fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
     let Some(leading) = replication.role.leading_mut() else {
         return;
     };
+    // Scripts in the AOF have run commands too.
+    leading.has_run_write = false;
     leading.is_complete = storage == Storage::SyncedAof;
     leading.must_compare = storage == Storage::Doubtful;
 

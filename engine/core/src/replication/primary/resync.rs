@@ -69,6 +69,7 @@ impl Snapshots {
             // needed.
             if let Some(leading) = server.replication.role.leading_mut() {
                 leading.must_compare &= !id.is_link();
+                leading.backlog_unused_since = None;
             }
             roles::start_streaming(&mut server.ctx());
             // In a linearizable shard, the new replica needs a quorum marker with all fields.

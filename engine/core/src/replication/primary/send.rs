@@ -336,17 +336,14 @@ fn free_unused_backlog(server: &mut ServerState) {
     let Some(leading) = replication.role.leading_mut() else {
         return;
     };
-    let since = leading.backlog_unused_since.unwrap_or(now);
-    leading.backlog_unused_since = (replication.is_streaming && !is_wanted).then_some(since);
+    if is_wanted || !replication.is_streaming {
+        leading.backlog_unused_since = None;
+        return;
+    }
 
     let ttl = server.config.replication.repl_backlog_ttl_secs;
-    let is_old = |since| now.minus(since) >= Micros::from_secs(ttl);
-    if ttl > 0
-        && leading
-            .backlog_unused_since
-            .take_if(|since| is_old(*since))
-            .is_some()
-    {
+    let since = *leading.backlog_unused_since.get_or_insert(now);
+    if ttl > 0 && now.minus(since) >= Micros::from_secs(ttl) {
         // After a restart, this shows a replica of the old stream that the keys which only it has were deleted, and not lost.
         let end = replication.backlog.end();
         replication.ancestors.add(replication.history.id, end);
