@@ -167,6 +167,8 @@ impl DatasetSummary {
             }
             Some((id, end)) if id == own_id || self.ancestors.include(id, end) => Evidence::Older,
             Some(_) => Evidence::Unrelated,
+            // This server was promoted from that very stream, and has been a primary itself.
+            None if self.ancestors.has_promotion_from(theirs.id) => Evidence::Unrelated,
             // A replica has no previous ID after a full resync, but it knows the earlier IDs of its primary.
             None if !other.is_primary && other.ancestors.has_exact_end_of(own_id) => {
                 Evidence::Older

@@ -158,6 +158,15 @@ fn a_server_that_has_restarted_yields_to_a_promoted_one_unless_it_was_promoted_t
 }
 
 #[test]
+fn the_server_that_a_promoted_one_has_replaced_lacks_its_writes() {
+    let promoted = DatasetSummary {
+        ancestors: Ancestors::read(format!("{OTHER}:310:promoted").as_bytes()),
+        ..dataset_summary()
+    };
+    assert_eq!(verdict(&promoted, &report(OTHER, None, 99)), Some(false));
+}
+
+#[test]
 fn a_redis_primary_was_promoted_if_its_process_has_been_a_replica() {
     for (bytes, expected) in [(0, Some(true)), (171, None)] {
         let info = format!(
