@@ -155,11 +155,8 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     } else {
         DataLossPolicy::Everything
     };
-    let target = Target::Replica(
-        (Text::from(host), port),
-        data_loss_policy,
-        Relation::Unknown,
-    );
+    let address = (Text::from(host), port);
+    let target = Target::Replica(address, data_loss_policy, Relation::Unknown);
     roles::change_in_command(ctx, target);
     ctx.reply.ok();
     Ok(())

@@ -107,7 +107,7 @@ pub(crate) enum Target {
     /// A primary. Its replication history continues, so its replicas need only a partial resync.
     Primary,
     /// The same, for a server that has failed to catch up.
-    PrimaryWithoutCatchingUp,
+    PrimaryAfterFailedCatchUp,
     /// A replica of this address. The policy says how much of its data a full resync may discard without precautions.
     Replica((Text, u16), DataLossPolicy, Relation),
     /// A replica of the target of its FAILOVER.
@@ -133,7 +133,7 @@ pub(crate) fn change_in_command(ctx: &mut ServerCtx<'_>, target: Target) {
 
     let now = ctx.now.monotonic;
     match target {
-        Target::Primary | Target::PrimaryWithoutCatchingUp => become_primary(ctx, &target),
+        Target::Primary | Target::PrimaryAfterFailedCatchUp => become_primary(ctx, &target),
         Target::Replica(address, policy, relation) => {
             let upstream = Upstream::new(address, Purpose::Follow, policy, now);
             become_replica(ctx, upstream, relation);
@@ -198,8 +198,8 @@ fn become_primary(ctx: &mut ServerCtx<'_>, target: &Target) {
     }
 
     match target {
-        Target::PrimaryWithoutCatchingUp if is_recovery => on_recovery_failed(ctx),
-        Target::PrimaryWithoutCatchingUp => ctx.server.replication.postpone_copying(now),
+        Target::PrimaryAfterFailedCatchUp if is_recovery => on_recovery_failed(ctx),
+        Target::PrimaryAfterFailedCatchUp => ctx.server.replication.postpone_copying(now),
         _ if has_followed_log && !is_recovery => begin_check_against_log(ctx),
         _ => {}
     }

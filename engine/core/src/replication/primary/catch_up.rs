@@ -108,7 +108,7 @@ pub(in crate::replication) fn continue_catching_up(server: &mut ServerState) {
     let target = if has_all {
         Target::Primary
     } else {
-        Target::PrimaryWithoutCatchingUp
+        Target::PrimaryAfterFailedCatchUp
     };
     roles::change(server, target);
 }

@@ -292,10 +292,8 @@ pub(in crate::replication) fn continue_failover(server: &mut ServerState) {
 
     let line = format!("Failover target {address}:{port} {state}, failing over.");
     server.host.log(log_event::FAILOVER_STARTED, &line);
-    roles::change(
-        server,
-        Target::HandOver((Text::from(address.as_str()), port)),
-    );
+    let address = (Text::from(address.as_str()), port);
+    roles::change(server, Target::HandOver(address));
 }
 
 fn has_delayed_writes(server: &ServerState) -> bool {

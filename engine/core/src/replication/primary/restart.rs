@@ -21,9 +21,7 @@ use crate::replication::replica::origin::load_origin;
 use crate::replication::roles::{self, Relation, Target};
 use crate::replication::state::StreamPosition;
 use crate::replication::stream::history::ReplicationId;
-use crate::replication::trust::{
-    DataLossPolicy, LogWait, Offer, REPLICA_WAIT, RestartCheck, Storage,
-};
+use crate::replication::trust::{DataLossPolicy, LogWait, Offer, REPLICA_WAIT, RestartCheck};
 use crate::replication::{Replication, ReplicationRestriction};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
@@ -36,6 +34,17 @@ use dovetail_seam::replication::LinkStatus;
 /// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
 /// that data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
+
+/// What a primary has loaded at its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Storage {
+    /// Nothing, a snapshot, or an AOF that is blank or damaged.
+    Doubtful,
+    /// An intact AOF, which may lack the last writes before a crash.
+    IntactAof,
+    /// An intact AOF under `appendfsync always`, which has every write that was answered.
+    SyncedAof,
+}
 
 /// The primary that `replicaof` names. In a cluster, that of `nodes.conf`, if its address is known.
 fn configured_primary(cluster: Option<&ClusterBus>, config: &Config) -> Option<(Text, u16)> {
@@ -76,10 +85,12 @@ fn expects_offers(ctx: &ServerCtx<'_>, storage: Storage, is_empty: bool) -> bool
 /// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
 fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
     let is_empty = ctx.keyspace.iter().all(Db::is_empty);
-    let log = if ctx.server.replication.has_confirming_link() {
-        storage.log_wait(ctx.server.cluster.is_some())
-    } else {
-        LogWait::Over
+    let log = match storage {
+        _ if !ctx.server.replication.has_confirming_link() => LogWait::Over,
+        // The nodes of a cluster learn of a successor over the bus, and accept no REPLICAOF to end the wait.
+        Storage::IntactAof | Storage::SyncedAof if ctx.server.cluster.is_some() => LogWait::Limited,
+        // Even an intact AOF may be an old one, and writes on top of it would be lost when the log answers.
+        _ => LogWait::Unlimited,
     };
     let needs_check = log != LogWait::Over || expects_offers(ctx, storage, is_empty);
 
@@ -263,6 +274,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     {
         check.steps_down_since = Some(server.now.monotonic);
         bus.offer_takeover();
+        server.update_restriction();
         format!("The replica {address} has data that this server has lost, and takes over")
     } else if has_new_data && !has_arbiter(server) {
         return end_check(server);
@@ -279,7 +291,6 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
             recovered data. Set min-replicas-to-write 1 to refuse such writes";
         server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     }
-    server.update_restriction();
 }
 
 /// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies
@@ -398,7 +409,6 @@ pub(in crate::replication) fn begin_role(
     } else if server.replication.waits_for_acks() {
         roles::start_streaming(&mut server.ctx());
     }
-    server.update_restriction();
 }
 
 /// Pauses writes while this restarted primary may be missing data.

@@ -65,14 +65,8 @@ impl Replicator {
             late.plus(guard.unwrap_or_default()).as_millis()
         );
         server.host.log(log_event::SERVER_SUSPENDED, &line);
-        let since = server.now.monotonic;
-        set_stall(
-            server,
-            Some(Stall {
-                since,
-                offset: None,
-            }),
-        );
+        let (since, offset) = (server.now.monotonic, None);
+        set_stall(server, Some(Stall { since, offset }));
     }
 }
 

@@ -279,10 +279,8 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
         position: ballot.report.position(),
         node: ballot.node,
     };
-    roles::change(
-        server,
-        Target::CatchUp((Text::from(host.as_str()), port), goal),
-    );
+    let address = (Text::from(host.as_str()), port);
+    roles::change(server, Target::CatchUp(address, goal));
 }
 
 /// When [`campaign`] must run next, unless a report comes first.

@@ -10,10 +10,8 @@
 mod follow;
 mod report;
 mod restart_check;
-mod resume;
 
 pub(super) use follow::DataLoss;
 pub use follow::{DataLossPolicy, DatasetSummary};
 pub use report::ServerReport;
-pub(super) use restart_check::{Offer, REPLICA_WAIT, RestartCheck};
-pub(super) use resume::{LogWait, Storage};
+pub(super) use restart_check::{LogWait, Offer, REPLICA_WAIT, RestartCheck};

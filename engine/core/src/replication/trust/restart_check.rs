@@ -5,7 +5,6 @@
 //! unless this server has started empty and has accepted no write: then they begin a new check. A server with a
 //! replication log also waits for the answer of that log ([`LogWait`]).
 
-use super::resume::LogWait;
 use crate::replication::stream::history::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_config::Text;
@@ -23,6 +22,19 @@ const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
 const HOLD_REQUESTS_FOR: Micros = Micros::from_secs(15);
 /// The maximum number of offers kept from replicas that have data which this server has lost.
 const OFFERS_MAX: usize = 64;
+
+/// How a primary waits for its replication log to confirm that its data are current.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogWait {
+    /// There is no log, or it has confirmed the data.
+    Over,
+    /// An operator has promoted this follower. Only writes wait, until the log refuses or a minute has passed.
+    AfterPromotion,
+    /// A node of a cluster has loaded an intact AOF. It serves no data for up to a minute.
+    Limited,
+    /// The data may be old or missing. The server serves none until the log or an operator decides.
+    Unlimited,
+}
 
 /// Another server's report that it has data which this server has lost.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -100,9 +100,7 @@ fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bo
     let line = format!("The members have elected {address}: this server is its replica");
     server.host.log(log_event::ROLE_CHANGED, &line);
     let policy = DataLossPolicy::LastWrites;
-    roles::change(
-        server,
-        Target::Replica((host, address.port), policy, Relation::Unknown),
-    );
+    let target = Target::Replica((host, address.port), policy, Relation::Unknown);
+    roles::change(server, target);
     true
 }
