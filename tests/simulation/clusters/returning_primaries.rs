@@ -7,7 +7,7 @@ use super::{Writers, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
-use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
 use std::path::Path;
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -120,4 +120,23 @@ fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_with_old_dat
         }
         ensure_kept(&group.settle(cluster)?, &allowed)
     });
+}
+
+#[test]
+fn a_script_in_the_aof_is_no_write_since_the_restart() {
+    let mut cluster = Cluster::new(0);
+    let program = ServerProgram::new(0, &["appendonly yes", "recover-from-replica yes"]);
+    let script = "redis.call('DEL', 'k')";
+    let aof = format!(
+        "*3\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n0\r\n",
+        script.len()
+    );
+    let path = Path::new(SimDisk::HOME).join("appendonly.aof");
+    program.disk().put_file(&path, aof.as_bytes());
+    let primary = cluster.add("s0", Box::new(program));
+    cluster.run_for(Micros::from_secs(1));
+
+    let position = format!("{}:100", "a".repeat(40));
+    let reply = cluster.ask(primary, &["REPLCONF", "keeps-data", &position]);
+    assert_eq!(reply.expect("a reply").text(), "OK");
 }
