@@ -11,7 +11,7 @@ use dovetail_tests::durable::{
     start_in_dir, stop,
 };
 use dovetail_tests::oracle::{launch_redis7, launch_redis88};
-use dovetail_tests::process::TempDir;
+use dovetail_tests::process::{ReservedPort, TempDir};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
 };
@@ -51,6 +51,7 @@ one_poller! {
     an_old_primary_rejoins_a_replica_that_has_restarted_before_its_promotion,
     a_promoted_replica_sets_its_data_aside_if_it_restarts_with_its_old_configuration,
     a_primary_that_restarts_as_a_replica_with_older_data_has_lost_data,
+    the_link_has_a_downtime_only_once_it_has_been_up,
 }
 
 fn with_synced_aof(setup: &Setup) -> Launch {
@@ -539,4 +540,23 @@ fn the_offset_in_a_snapshot_includes_the_writes_just_before_save(setup: &Setup) 
     fs::copy(primary.dir().join("dump.rdb"), dir.path().join("dump.rdb"))?;
     let launch = launch.option("replicaof", &format!("127.0.0.1 {}", primary.port()));
     ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])
+}
+
+/// Redis 8.8 and Valkey 9.1 report the same.
+fn the_link_has_a_downtime_only_once_it_has_been_up(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let server = launch.start()?;
+    let downtime_after_following_nobody = || -> Result<i64> {
+        let nobody = ReservedPort::new()?;
+        replicate_from(&server, nobody.number())?;
+        Ok(field(&mut server.client()?, "master_link_down_since_seconds")?.parse()?)
+    };
+    assert_eq!(downtime_after_following_nobody()?, -1);
+
+    let _primary = start_primary_of(&launch, &[&server])?;
+    assert!(downtime_after_following_nobody()? >= 0);
+
+    server.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    assert_eq!(downtime_after_following_nobody()?, -1);
+    Ok(())
 }

@@ -42,7 +42,8 @@ pub(crate) struct ServerInfo {
     pub(crate) is_primary_link_up: bool,
     /// For how long a replica has been disconnected from its primary.
     pub(crate) primary_link_down_for: Option<Micros>,
-    /// Whether the server may hold data: it has keys or a replication offset, or it was once in sync with a primary.
+    /// Whether the server may hold data: it has keys, or it has synced with a primary since its start. The offset proves
+    /// nothing, because Redis and Valkey report 1 for a replica that has started empty.
     pub(crate) has_data: bool,
     /// Replicas with the lowest number are promoted first; 0 means never.
     pub(crate) priority: u32,
@@ -111,7 +112,7 @@ impl ServerInfo {
             }
         }
 
-        info.has_data |= info.offset > 0;
+        info.has_data |= info.is_primary_link_up;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
         info
@@ -175,5 +176,18 @@ mod tests {
             (server_info.is_announced, server_info.is_linearizable),
             (false, false)
         );
+    }
+
+    #[test]
+    fn a_replica_has_data_if_it_has_keys_or_has_synced() {
+        let has_data = |text| ServerInfo::read(text).has_data;
+        assert!(!has_data(
+            "slave_repl_offset:1\r\nmaster_link_down_since_seconds:-1\r\n"
+        ));
+        assert!(has_data(
+            "master_link_down_since_seconds:-1\r\ndb0:keys=5,expires=0\r\n"
+        ));
+        assert!(has_data("master_link_down_since_seconds:0\r\n"));
+        assert!(has_data("master_link_status:up\r\n"));
     }
 }

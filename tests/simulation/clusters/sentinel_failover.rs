@@ -1,13 +1,14 @@
 //! Servers with sentinels and clients that ask the sentinels for the primary, under all kinds of faults.
 
-use super::group::SOON;
+use super::group::{SOON, replication_state};
 use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
 use super::run_more;
 use dovetail_base::Micros;
+use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
-use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
 
 const SECOND: Micros = Micros::from_secs(1);
 
@@ -148,5 +149,47 @@ fn a_killed_primary_is_down_only_after_the_whole_timeout() {
         assert!(flags.is_some_and(|flags| !flags.contains("s_down")));
         assert_eq!(MonitoredGroup::named(cluster, sentinel), old);
         monitored.await_primary(cluster, SECOND.times(30), &|_| true)
+    });
+}
+
+#[test]
+fn a_replica_that_has_restarted_empty_is_not_promoted() {
+    run_more(2, 20, &|cluster| {
+        let lines = [&SOON[..], &["appendonly yes", "appendfsync always"]].concat();
+        let monitored = MonitoredGroup::without_clients(cluster, 2, &lines);
+        let [primary, replica] = [0, 1].map(|index| monitored.group.servers[index]);
+        cluster.ask(primary, &["SET", "order", "paid"]);
+
+        cluster.kill(primary, CrashKind::Process);
+        cluster.kill(replica, CrashKind::Process);
+        ServerProgram::wipe(&monitored.group.disks[1]);
+        cluster.start(replica);
+        // The sentinels make several attempts in this time.
+        cluster.run_for(SECOND.times(30));
+        assert!(!replication_state(cluster, replica).is_primary);
+
+        cluster.start(primary);
+        monitored.await_primary(cluster, SECOND.times(60), &|_| true)?;
+        for server in [primary, replica] {
+            let order = cluster.ask(server, &["GET", "order"]);
+            assert_eq!(order, Some(Value::bulk("paid")));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_primary_without_keys_is_replaced() {
+    run_more(2, 20, &|cluster| {
+        let monitored = MonitoredGroup::without_clients(cluster, 2, &SOON);
+        let [primary, replica] = [0, 1].map(|index| monitored.group.servers[index]);
+        cluster.kill(primary, CrashKind::Process);
+
+        // After a restart, the sentinels know neither the primary's replication ID, nor that the replica was in sync.
+        for sentinel in &monitored.sentinels {
+            cluster.kill(*sentinel, CrashKind::Process);
+            cluster.start(*sentinel);
+        }
+        monitored.await_primary(cluster, SECOND.times(60), &|server| server == replica)
     });
 }

@@ -193,7 +193,10 @@ fn primary_fields(view: &View<'_, '_>, primary: &Upstream, out: &mut InfoFields)
     if primary.is_syncing() {
         sync_fields(view, primary, out);
     }
-    if let Some(secs) = primary.down_secs(now) {
+    if !primary.is_online() {
+        // By -1, a sentinel knows a replica that has never synced.
+        let lost_at = primary.link_lost_at;
+        let secs = lost_at.map_or(-1, |at| now.minus(at).as_secs().cast_signed());
         out.put("master_link_down_since_seconds", secs);
     }
     if let Some(refusal) = &primary.refusal {
@@ -222,6 +225,7 @@ fn awaited_primary_fields(view: &View<'_, '_>, host: &Text, port: u16, out: &mut
         ("master_link_status", "down"),
         ("master_last_io_seconds_ago", "-1"),
         ("master_sync_in_progress", "0"),
+        ("master_link_down_since_seconds", "-1"),
         ("slave_read_only", "1"),
     ];
     for (name, value) in fixed {

@@ -207,6 +207,8 @@ pub(crate) struct Upstream {
     connect_timeout: Micros,
     /// Since when the replica has not been online.
     pub(in crate::replication) down_since: Micros,
+    /// When the replica last lost its link to this primary or an earlier one. `None` if it has never had one.
+    pub(in crate::replication) link_lost_at: Option<Micros>,
     /// When the replica last came online.
     pub(in crate::replication) online_since: Micros,
     /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
@@ -267,6 +269,7 @@ impl Upstream {
             last_busy: now,
             connect_timeout: FIRST_CONNECT_TIMEOUT,
             down_since: now,
+            link_lost_at: None,
             online_since: now,
             stop_reason: None,
             leftover: None,
@@ -304,6 +307,10 @@ impl Upstream {
         if relation != Relation::Unknown {
             self.predecessor_contact = previous.last_contact(now);
         }
+        self.link_lost_at = previous
+            .is_online()
+            .then_some(now)
+            .or(previous.link_lost_at);
         self.run_id = previous.run_id.take();
         self.repair = previous.repair.take();
     }
@@ -588,6 +595,7 @@ impl Upstream {
         debug_assert!(now <= again, "the next attempt to connect is in the past");
         if let PrimaryConn::Online(_, stream) = &mut self.conn {
             self.down_since = now;
+            self.link_lost_at = Some(now);
             self.leftover = stream.has_unexecuted().then(|| Box::new(stream.lend()));
         }
         std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
