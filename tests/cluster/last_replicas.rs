@@ -5,6 +5,7 @@ use crate::rig::Cluster;
 use anyhow::Result;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
+use dovetail_tests::process::Server;
 
 /// Writes a key, and waits until so many replicas have it on their disks. Returns its slot, and its primary.
 fn write_key(cluster: &Cluster, replicas: usize) -> Result<(u16, usize)> {
@@ -31,6 +32,39 @@ fn without_a_limit_of_age_a_restarted_replica_takes_over() -> Result<()> {
     cluster.members[replica]
         .client()?
         .expect("DBSIZE", ":1\r\n")
+}
+
+#[test]
+fn a_replica_that_has_restarted_empty_logs_how_to_make_it_take_over() -> Result<()> {
+    const ADVICE: &str = "serve what this replica has, send it ";
+
+    let launch = dovetail()?
+        .option("cluster-replica-validity-factor", "0")
+        .option("appendonly", "no");
+    let mut cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
+    let slot = slot_of(b"a");
+    let primary = cluster.owner_of(slot)?;
+    let replica = cluster.add(&launch, Some(primary))?;
+    cluster.members[replica].kill()?;
+    cluster.members[primary].kill()?;
+    cluster.members[replica].restart()?;
+
+    let replica_log = |cluster: &Cluster| cluster.members[replica].server().map(Server::log);
+    let command = until("the replica logs why it does not take over", || {
+        let log = replica_log(&cluster)?;
+        let line = log.lines().find(|line| line.contains("it has no keys"));
+        let advice = line.and_then(|line| line.split_once(ADVICE));
+        Ok(advice.map(|(_, command)| command.to_owned()))
+    })?;
+    let role = cluster.members[replica].say("INFO replication")?;
+    assert!(role.contains("role:slave"), "{role}");
+
+    // On a slow machine, a manual failover could time out.
+    cluster.members[replica].say("CONFIG SET cluster-manual-failover-timeout 60000")?;
+    cluster.members[replica].say(&command)?;
+    cluster.await_owner(slot, replica)?;
+    assert_eq!(replica_log(&cluster)?.matches(ADVICE).count(), 1);
+    Ok(())
 }
 
 #[test]

@@ -62,6 +62,8 @@ pub(crate) struct Failover {
     offered_until: Option<Micros>,
     /// A manual failover wants the linearizable shard to elect this node before this time. The server takes the request.
     claim_until: Option<Micros>,
+    /// The reason that this replica has logged for not replacing its failed primary, so that it is logged only once.
+    logged_obstacle: Option<&'static str>,
 }
 
 impl Failover {
@@ -124,6 +126,12 @@ pub(crate) fn advance_election(state: &mut NodeState) {
     }
     if !may_stand(state, is_manual) {
         state.failover.election = None;
+        state.failover.logged_obstacle = None;
+        return;
+    }
+    if !is_manual && let Some(obstacle) = why_data_are_unfit(state) {
+        state.failover.election = None;
+        log_obstacle(state, obstacle);
         return;
     }
 
@@ -361,7 +369,7 @@ pub(crate) fn shares_shard_id(state: &NodeState) -> bool {
 }
 
 /// Whether this replica may be a candidate: its primary has slots, and either an operator has asked for the
-/// failover, or the primary has failed and this replica's data are recent enough.
+/// failover, or the primary has failed.
 fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     let Some(primary) = state.table.my_primary() else {
         return false;
@@ -373,24 +381,45 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         return false;
     }
 
-    if is_manual {
-        return true;
+    is_manual || (primary.has_failed() && !state.settings.never_fails_over)
+}
+
+/// Why this replica's data rule out an automatic failover, for the log. `None` if they are recent enough.
+fn why_data_are_unfit(state: &NodeState) -> Option<&'static str> {
+    // A nominee with old data first copies what it lacks.
+    if state.replication.is_linearizable {
+        return None;
     }
 
-    // A validity factor of 0 allows data of any age.
     let factor = u64::from(state.settings.validity_factor);
+    let allows_any_age = factor == 0;
     // Allow one extra node timeout: the time that the cluster needs to notice the failure.
     let age_max = state.settings.node_timeouts(factor + 1);
-    let is_fresh = match state.replication.last_contact {
-        // A nominee with old data first copies what it lacks.
-        _ if is_linearizable => true,
-        Some(at) => factor == 0 || state.time().minus(at) <= age_max,
-        // This replica has not reached its primary since it started. It may take over only if any age of data is
-        // allowed and it has keys.
-        None => factor == 0 && state.replication.has_keys,
-    };
+    match state.replication.last_contact {
+        Some(at) if allows_any_age || state.time().minus(at) <= age_max => None,
+        Some(_) => Some("its data are older than cluster-replica-validity-factor allows"),
+        // Redis takes over here if any age is allowed. A primary that returns then copies the empty replica.
+        None if !state.replication.has_keys => {
+            Some("it has no keys, and has not synced with the primary")
+        }
+        None if allows_any_age => None,
+        None => Some("it has not synced with the primary, so the age of its data is unknown"),
+    }
+}
 
-    primary.has_failed() && !state.settings.never_fails_over && is_fresh
+/// Tells the operator why the slots of the failed primary stay down, and what to do.
+fn log_obstacle(state: &mut NodeState, obstacle: &'static str) {
+    // The obstacle may end with the load.
+    if state.replication.is_loading || state.failover.logged_obstacle == Some(obstacle) {
+        return;
+    }
+    state.failover.logged_obstacle = Some(obstacle);
+
+    let line = format!(
+        "This replica does not replace its failed primary, because {obstacle}. If no other replica takes over, start the \
+         primary again. To give up the primary's data and serve what this replica has, send it CLUSTER FAILOVER FORCE"
+    );
+    state.host.log(log_event::CLUSTER_FAILOVER, &line);
 }
 
 /// The other replicas of the same primary.

@@ -26,6 +26,8 @@ pub struct ReplicationStatus {
     pub offset: u64,
     /// When this replica last heard from its primary. `None` if it has not synchronized with a primary.
     pub last_contact: Option<Micros>,
+    /// Whether the server is loading a dataset, so that it cannot tell yet which keys it has.
+    pub is_loading: bool,
     /// Whether this replica has any keys, however outdated.
     pub has_keys: bool,
     /// Whether this primary has restarted, and may lack data that its replicas have. Then it serves no clients.

@@ -375,6 +375,7 @@ fn replication_status(server: &ServerState, handovers: &Handovers) -> Replicatio
             replication.backlog().end()
         },
         last_contact,
+        is_loading,
         has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
         may_lack_data: replication.may_lack_data(),
         is_linearizable: replication.is_linearizable(),
