@@ -1,12 +1,10 @@
 //! A group of real servers that runs a script: how it takes a step, and when it is quiet again.
 
-use std::fmt::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::process::tail;
 use dovetail_tests::{Value, until};
 
 use crate::layout::{Layout, Name};
@@ -15,18 +13,6 @@ use crate::script::{Program, Step};
 
 /// The first pause between two looks at a group. Later ones are longer, to leave the CPU to hundreds of servers.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-
-/// The fields of `INFO` that show whether a server has finished its own work, and their values then. A server need not have
-/// all of them.
-const IDLE: &[(&str, &str)] = &[
-    ("loading", "0"),
-    ("master_failover_state", "no-failover"),
-    ("full_sync_unsaved", "0"),
-    ("rdb_bgsave_in_progress", "0"),
-    ("aof_rewrite_in_progress", "0"),
-    ("aof_rewrite_scheduled", "0"),
-    ("aof_buffer_length", "0"),
-];
 
 /// The programs that a group runs.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +30,17 @@ pub(crate) struct Group {
 
 /// The reason why a group is not quiet yet.
 type Unrest = Option<String>;
+
+impl Kind {
+    /// The program for a start at which the mixed group runs `in_mix`.
+    pub(crate) const fn program(self, in_mix: Program) -> Program {
+        match self {
+            Self::Redis => Program::Redis,
+            Self::Dovetail => Program::Dovetail,
+            Self::Mixed => in_mix,
+        }
+    }
+}
 
 impl Group {
     /// Makes the folders and configuration files. No server runs yet.
@@ -75,11 +72,7 @@ impl Group {
                 loads_slowly,
                 ref early_writes,
             } => {
-                let program = match self.kind {
-                    Kind::Redis => Program::Redis,
-                    Kind::Dovetail => Program::Dovetail,
-                    Kind::Mixed => in_mix,
-                };
+                let program = self.kind.program(in_mix);
                 let late_replicas: Vec<Name> = layout
                     .replicas_of(server)
                     .filter(|_| !early_writes.is_empty())
@@ -190,11 +183,8 @@ impl Group {
                 .node(server)
                 .info()
                 .with_context(|| server.to_string())?;
-            for (field, idle) in IDLE {
-                let value = info.get(field);
-                if !value.is_empty() && value != *idle {
-                    return Ok(Some(format!("{server} has {field}:{value}")));
-                }
+            if let Some(work) = info.unfinished_work() {
+                return Ok(Some(format!("{server} has {work}")));
             }
         }
         Ok(None)
@@ -227,16 +217,10 @@ impl Group {
 
     /// The end of each server's log.
     pub(crate) fn logs(&self) -> String {
-        let mut text = String::new();
-        for (index, node) in self.nodes.iter().enumerate() {
-            let (name, port, log) = (Name(index), node.port(), tail(&node.log()));
-            write!(
-                text,
-                "\nthe log of {name}, on port {port}, ends with:\n{log}"
-            )
-            .expect("a string has room");
-        }
-        text
+        let nodes = self.nodes.iter().enumerate();
+        nodes
+            .map(|(index, node)| node.end_of_log(Name(index)))
+            .collect()
     }
 }
 

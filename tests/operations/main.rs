@@ -15,6 +15,8 @@
 //! - Redis leaves the snapshot of a full sync on the disk even if persistence is off. So such a server loses its files
 //!   whenever it ends, like a container without a volume.
 //!
+//! In these scripts, an operator changes the roles. In those of `outages`, Sentinel or a cluster does.
+//!
 //! `DOVETAIL_SEED` repeats one script, and `DOVETAIL_SCRIPTS` sets the number of scripts.
 
 #![forbid(unsafe_code)]
@@ -24,6 +26,7 @@ mod data;
 mod group;
 mod layout;
 mod node;
+mod outages;
 mod script;
 
 use std::env;
@@ -44,17 +47,32 @@ const FAILURES_MAX: u64 = 20;
 
 #[test]
 fn a_few_scripts_end_as_on_redis() -> Result<()> {
-    run_scripts(12)
+    run_scripts(12, compare_script)
 }
 
 #[test]
 #[ignore = "needs a long run"]
 fn a_thousand_scripts_end_as_on_redis() -> Result<()> {
-    run_scripts(1000)
+    run_scripts(1000, compare_script)
+}
+
+#[test]
+fn a_few_outages_end_as_on_redis() -> Result<()> {
+    run_scripts(24, outages::compare)
+}
+
+#[test]
+#[ignore = "needs a long run"]
+fn hundreds_of_outages_end_as_on_redis() -> Result<()> {
+    run_scripts(240, outages::compare)
+}
+
+fn compare_script(seed: u64) -> Result<()> {
+    comparison::run(&Script::generate(seed))
 }
 
 /// Runs the scripts of consecutive seeds, many at once, and prints each failure when it happens.
-fn run_scripts(usual_count: u64) -> Result<()> {
+fn run_scripts(usual_count: u64, compare: fn(u64) -> Result<()>) -> Result<()> {
     let first_seed = seed()?;
     let count = match env::var("DOVETAIL_SCRIPTS") {
         Ok(count) => count.parse().context("DOVETAIL_SCRIPTS")?,
@@ -72,7 +90,7 @@ fn run_scripts(usual_count: u64) -> Result<()> {
                 break;
             }
             let seed = first_seed + number;
-            if let Err(error) = comparison::run(&Script::generate(seed)) {
+            if let Err(error) = compare(seed) {
                 failed.fetch_add(1, Ordering::Relaxed);
                 writeln!(io::stderr().lock(), "\nDOVETAIL_SEED={seed}: {error:#}")?;
             } else {

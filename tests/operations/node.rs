@@ -1,12 +1,15 @@
 //! One server of a group: a folder and a port, on which either program can run.
 
-use std::fs;
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::Write;
 use std::mem;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use dovetail_tests::durable::{children, send_signal};
 use dovetail_tests::oracle::launch_redis88;
-use dovetail_tests::process::{ReservedPort, TempDir};
+use dovetail_tests::process::{ReservedPort, TempDir, tail};
 use dovetail_tests::setup::subject;
 use dovetail_tests::{Address, Client, Launch, Server, Value, until};
 
@@ -14,6 +17,8 @@ use crate::layout::Persistence;
 use crate::script::Program;
 
 const CONFIG_FILE: &str = "server.conf";
+/// The file in which a cluster node keeps its identity.
+const CLUSTER_CONFIG_FILE: &str = "nodes.conf";
 /// The file to which [`Server`] appends the output of each start.
 const LOG_FILE: &str = "stdout.log";
 
@@ -26,6 +31,18 @@ loading-process-events-interval-bytes 1024
 
 /// What both programs log when a replica has loaded the data of a full sync.
 const SYNCED_LINE: &str = "MASTER <-> REPLICA sync: Finished with success";
+
+/// The fields of `INFO` that show whether a server has finished its own work, and their values then. A server need not have
+/// all of them.
+const IDLE: &[(&str, &str)] = &[
+    ("loading", "0"),
+    ("master_failover_state", "no-failover"),
+    ("full_sync_unsaved", "0"),
+    ("rdb_bgsave_in_progress", "0"),
+    ("aof_rewrite_in_progress", "0"),
+    ("aof_rewrite_scheduled", "0"),
+    ("aof_buffer_length", "0"),
+];
 
 pub(crate) struct Node {
     state: State,
@@ -77,23 +94,29 @@ impl Node {
             lines.push("appendonly yes\n".to_owned());
         }
         lines.extend(primary.map(|port| format!("replicaof 127.0.0.1 {port}\n")));
-        Ok(fs::write(self.folder.join(CONFIG_FILE), lines.concat())?)
+        self.add_config(&lines.concat())
+    }
+
+    pub(crate) fn add_config(&self, lines: &str) -> Result<()> {
+        let path = self.folder.join(CONFIG_FILE);
+        let mut file = File::options().create(true).append(true).open(path)?;
+        Ok(file.write_all(lines.as_bytes())?)
     }
 
     /// Starts the program and connects to it. It may still be loading.
     pub(crate) fn start(&mut self, program: Program, loads_slowly: bool) -> Result<()> {
+        let micros_per_key = if loads_slowly { "20000" } else { "0" };
+        self.spawn(&launch(program)?.option("key-load-delay", micros_per_key))
+    }
+
+    pub(crate) fn start_sentinel(&mut self, program: Program) -> Result<()> {
+        self.spawn(&launch(program)?.flag("sentinel"))
+    }
+
+    fn spawn(&mut self, launch: &Launch) -> Result<()> {
         let State::Down(dir) = mem::replace(&mut self.state, State::Broken) else {
             bail!("the server is not down");
         };
-        let path = match program {
-            Program::Redis => launch_redis88()?.program().to_owned(),
-            Program::Dovetail => subject()?,
-        };
-        let micros_per_key = if loads_slowly { "20000" } else { "0" };
-        let launch = Launch::bare(&path)
-            .reuse(CONFIG_FILE)
-            .option("key-load-delay", micros_per_key);
-
         let mut server = launch.spawn_in(dir, self.port())?;
         let client = until("the server listens", || {
             server.assert_alive()?;
@@ -118,6 +141,25 @@ impl Node {
         // With io_uring, the listening socket outlives the process for a moment.
         let address = Address::local(self.port());
         until("the port is closed", || Ok(Client::connect(&address).err())).map(drop)
+    }
+
+    /// Also kills the child that saves. That of Redis would outlive its parent, and keep the connections open.
+    pub(crate) fn kill_with_children(&mut self) -> Result<()> {
+        let server = self.server()?;
+        // This keeps it from starting another child.
+        server.signal("STOP")?;
+        until("the end of the child processes", || {
+            let children = children(server.pid())?;
+            for child in &children {
+                send_signal(*child, "KILL")?;
+            }
+            Ok(children.is_empty().then_some(()))
+        })?;
+        self.kill()
+    }
+
+    pub(crate) const fn is_running(&self) -> bool {
+        matches!(self.state, State::Running { .. })
     }
 
     pub(crate) fn lose_files(&self) -> Result<()> {
@@ -160,10 +202,17 @@ impl Node {
 
     /// Sends a command, which must succeed.
     pub(crate) fn run(&mut self, line: &str) -> Result<Value> {
-        let reply = self.client()?.say(line);
-        let reply = reply.with_context(|| format!("{line:.60}"))?;
-        ensure!(!reply.is_error(), "{line:.60}: {reply}");
-        Ok(reply)
+        run_on(self.client()?, line)
+    }
+
+    /// Like [`Self::run`], but on a new connection, because a sentinel closes the clients of a server that it reconfigures.
+    pub(crate) fn ask(&self, line: &str) -> Result<Value> {
+        run_on(&mut Client::connect(&Address::local(self.port()))?, line)
+    }
+
+    /// The default sections of `INFO`, on a new connection.
+    pub(crate) fn ask_info(&self) -> Result<Info> {
+        Ok(Info(self.ask("INFO")?.text()))
     }
 
     pub(crate) fn info(&mut self) -> Result<Info> {
@@ -173,6 +222,12 @@ impl Node {
     pub(crate) fn log(&self) -> String {
         let bytes = fs::read(self.folder.join(LOG_FILE)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// The last lines of the log, with a heading.
+    pub(crate) fn end_of_log(&self, name: impl Display) -> String {
+        let (port, log) = (self.port(), tail(&self.log()));
+        format!("\nthe log of {name}, on port {port}, ends with:\n{log}")
     }
 
     pub(crate) fn begin_step(&mut self) {
@@ -197,6 +252,28 @@ impl Info {
     pub(crate) fn has_online_replica(&self, port: u16) -> bool {
         self.0.contains(&format!(",port={port},state=online"))
     }
+
+    /// A field which shows that the server is still at work, with its value.
+    pub(crate) fn unfinished_work(&self) -> Option<String> {
+        IDLE.iter().find_map(|(field, idle)| {
+            let value = self.get(field);
+            (!value.is_empty() && value != *idle).then(|| format!("{field}:{value}"))
+        })
+    }
+}
+
+fn launch(program: Program) -> Result<Launch> {
+    let path = match program {
+        Program::Redis => launch_redis88()?.program().to_owned(),
+        Program::Dovetail => subject()?,
+    };
+    Ok(Launch::bare(&path).reuse(CONFIG_FILE))
+}
+
+fn run_on(client: &mut Client, line: &str) -> Result<Value> {
+    let reply = client.say(line).with_context(|| format!("{line:.60}"))?;
+    ensure!(!reply.is_error(), "{line:.60}: {reply}");
+    Ok(reply)
 }
 
 /// The files and folders in `folder`, except the configuration and the log.
@@ -204,7 +281,8 @@ fn data_files(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
-        if !path.ends_with(CONFIG_FILE) && !path.ends_with(LOG_FILE) {
+        let others = [CONFIG_FILE, CLUSTER_CONFIG_FILE, LOG_FILE];
+        if !others.iter().any(|name| path.ends_with(name)) {
             paths.push(path);
         }
     }

@@ -68,6 +68,16 @@ struct Generator {
     steps: Vec<Step>,
 }
 
+impl Program {
+    pub(crate) fn random(rng: &mut SmallRng) -> Self {
+        if rng.random() {
+            Self::Redis
+        } else {
+            Self::Dovetail
+        }
+    }
+}
+
 impl Script {
     pub(crate) fn generate(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
@@ -193,11 +203,7 @@ impl Generator {
         } else {
             Vec::new()
         };
-        let in_mix = if self.rng.random() {
-            Program::Redis
-        } else {
-            Program::Dovetail
-        };
+        let in_mix = Program::random(&mut self.rng);
         let loads_slowly = self.rng.random_bool(0.3);
         self.add(Step::Start {
             server,

@@ -233,7 +233,8 @@ const fn all_spilled(name: &'static str, store: &'static str) -> Suite {
 const SPILLED: &str = "do clients notice nothing when each value is in a cold store?";
 
 /// The question of the suites that run random scripts of operations.
-const OPERATIONS: &str = "do restarts, crashes, syncs and swaps of the program end as on Redis?";
+const OPERATIONS: &str =
+    "do restarts, crashes, failovers and swaps of the program end as on Redis?";
 
 /// The question of the suites that limit the memory and the disk of both servers.
 const SMALL_MACHINE: &str =

@@ -1,0 +1,262 @@
+//! Real servers and their watcher: how they take a step, and what must hold afterwards.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use anyhow::{Context, Result, bail, ensure};
+use dovetail_tests::Value;
+
+use super::cluster::Cluster;
+use super::eventually;
+use super::script::{FIRST_PRIMARY, Mode, Script, Step};
+use super::sentinel::Sentinel;
+use super::watcher::Watcher;
+use crate::group::Kind;
+use crate::layout::Name;
+use crate::node::Node;
+use crate::script::Program;
+
+/// With this pause after each key, a save outlasts a failover.
+const SLOW_SAVE_MICROS_PER_KEY: u64 = 300_000;
+
+pub(super) type Keys = BTreeSet<String>;
+
+pub(super) struct Deployment {
+    kind: Kind,
+    servers: Vec<Server>,
+    watcher: Box<dyn Watcher>,
+}
+
+struct Server {
+    name: Name,
+    node: Node,
+    life: Life,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Life {
+    /// It has not crashed.
+    First,
+    Crashed,
+    Restarted(Program),
+}
+
+impl Deployment {
+    /// Makes the folders and configuration files. No process runs yet.
+    pub(super) fn new(kind: Kind, script: &Script) -> Result<Self> {
+        let program = kind.program(script.watcher_in_mix);
+        let mut watcher: Box<dyn Watcher> = match script.mode {
+            Mode::Sentinel => Box::new(Sentinel::new(program)?),
+            Mode::Cluster(validity) => Box::new(Cluster::new(program, validity)?),
+        };
+
+        let mut servers = Vec::new();
+        for (index, persistence) in script.servers.iter().enumerate() {
+            let node = Node::new()?;
+            node.configure(*persistence, None)?;
+            watcher.configure(&node)?;
+            servers.push(Server {
+                name: Name(index),
+                node,
+                life: Life::First,
+            });
+        }
+        Ok(Self {
+            kind,
+            servers,
+            watcher,
+        })
+    }
+
+    pub(super) fn take(&mut self, step: &Step) -> Result<()> {
+        match *step {
+            Step::Start { server, in_mix } => self.start(server, self.kind.program(in_mix)),
+            Step::Watch => self.watcher.start(&self.servers[FIRST_PRIMARY.0].node),
+            Step::Replicate => self.replicate(),
+            Step::Write(ref numbers) => self.write(numbers.clone()),
+            Step::Save(server) => self.node(server).ask("SAVE").map(drop),
+            Step::SaveSlowly(server, command) => self.save_slowly(server, command),
+            Step::Crash(ref servers) => self.crash(servers),
+            Step::LoseFiles(server) => self.node(server).lose_files(),
+            Step::Detect => self.detect(),
+        }
+    }
+
+    fn start(&mut self, name: Name, program: Program) -> Result<()> {
+        let server = &mut self.servers[name.0];
+        if server.life == Life::Crashed {
+            server.life = Life::Restarted(program);
+        }
+        server.node.start(program, false)?;
+        eventually(|| {
+            let info = server.node.ask_info()?;
+            ensure!(info.get("loading") == "0", "{name} is loading");
+            Ok(())
+        })
+    }
+
+    fn replicate(&self) -> Result<()> {
+        for replica in &self.servers[1..] {
+            self.watcher
+                .attach(&replica.node, self.node(FIRST_PRIMARY))?;
+        }
+        // Otherwise the next write could still become part of a full sync.
+        eventually(|| self.check_quiet())
+    }
+
+    /// The write is repeated until all is quiet, because a primary that has just returned can still be replaced.
+    fn write(&self, numbers: Range<usize>) -> Result<()> {
+        let pairs: Vec<String> = numbers.map(|n| format!("{{shop}}order:{n} paid")).collect();
+        let command = format!("MSET {}", pairs.join(" "));
+        eventually(|| {
+            let primary = self.common_primary()?;
+            primary.ask(&command)?;
+            let written = keys(primary)?;
+
+            self.check_quiet()?;
+            ensure!(self.common_keys()? == written, "the write was lost");
+            Ok(())
+        })
+    }
+
+    fn save_slowly(&self, server: Name, command: &str) -> Result<()> {
+        let node = self.node(server);
+        node.ask(&format!(
+            "CONFIG SET rdb-key-save-delay {SLOW_SAVE_MICROS_PER_KEY}"
+        ))?;
+        node.ask(command)?;
+        // The running save keeps its pace.
+        node.ask("CONFIG SET rdb-key-save-delay 0").map(drop)
+    }
+
+    fn crash(&mut self, names: &[Name]) -> Result<()> {
+        for name in names {
+            let server = &mut self.servers[name.0];
+            server.life = Life::Crashed;
+            server.node.kill_with_children()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the watcher act on the crash of the primary. It must promote a replica if one qualifies, and only then.
+    fn detect(&self) -> Result<()> {
+        let replicas = self.running_nodes();
+        // What the watcher remembers from before the crash must not decide.
+        eventually(|| {
+            for replica in &replicas {
+                let is_cut_off = replica.ask_info()?.get("master_link_status") == "down";
+                ensure!(is_cut_off, "a replica has not noticed the crash");
+            }
+            self.watcher.check_view(&replicas)
+        })?;
+        let has_candidate = self.has_candidate()?;
+
+        self.watcher.arm(&replicas)?;
+        let promoted = eventually(|| {
+            let has_refused = !has_candidate && self.watcher.has_tried(&replicas)?;
+            let promoted = self.find_primary()?;
+            ensure!(promoted.is_some() || has_refused, "no replica is promoted");
+            Ok(promoted)
+        })?;
+        let Some(Server { name, .. }) = promoted else {
+            return Ok(());
+        };
+        ensure!(
+            has_candidate,
+            "{name} is promoted, although it has no usable copy of the data"
+        );
+
+        // The old primary must not return in the middle of the failover.
+        eventually(|| self.watcher.check_view(&replicas))?;
+        self.watcher.disarm(&replicas)
+    }
+
+    /// Whether a running replica qualifies as the new primary.
+    fn has_candidate(&self) -> Result<bool> {
+        for server in self.running() {
+            let Life::Restarted(program) = server.life else {
+                return Ok(true);
+            };
+            let has_keys = !keys(&server.node)?.is_empty();
+            if self.watcher.accepts_restarted(program, has_keys) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails unless all running servers and the watcher agree on the roles, and all files are written.
+    fn check_quiet(&self) -> Result<()> {
+        self.common_primary()?;
+        for Server { name, node, .. } in self.running() {
+            if let Some(work) = node.ask_info()?.unfinished_work() {
+                bail!("{name} has {work}");
+            }
+        }
+        self.watcher.check_view(&self.running_nodes())
+    }
+
+    fn find_primary(&self) -> Result<Option<&Server>> {
+        for server in self.running() {
+            if server.node.ask_info()?.get("role") == "master" {
+                return Ok(Some(server));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The server that all other running servers follow.
+    fn common_primary(&self) -> Result<&Node> {
+        let primary = self.find_primary()?.context("there is no primary")?;
+        for replica in self.running().filter(|server| server.name != primary.name) {
+            let info = replica.node.ask_info()?;
+            // See findings/restarted-replica-follows-another-replica.sh.
+            let may_be_chained = replica.life == Life::Restarted(Program::Redis);
+            let is_direct = info.get("master_port") == primary.node.port().to_string();
+            let follows = info.get("master_link_status") == "up" && (is_direct || may_be_chained);
+            ensure!(follows, "{} does not follow {}", replica.name, primary.name);
+        }
+        Ok(&primary.node)
+    }
+
+    /// The keys of the primary. Fails unless all running servers have the same.
+    pub(super) fn common_keys(&self) -> Result<Keys> {
+        let of_primary = keys(self.common_primary()?)?;
+        for Server { name, node, .. } in self.running() {
+            ensure!(
+                keys(node)? == of_primary,
+                "{name} has other keys than its primary"
+            );
+        }
+        Ok(of_primary)
+    }
+
+    fn node(&self, name: Name) -> &Node {
+        &self.servers[name.0].node
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Server> {
+        self.servers
+            .iter()
+            .filter(|server| server.node.is_running())
+    }
+
+    fn running_nodes(&self) -> Vec<&Node> {
+        self.running().map(|server| &server.node).collect()
+    }
+
+    /// The end of each log.
+    pub(super) fn logs(&self) -> String {
+        let logs = self.servers.iter().map(|it| it.node.end_of_log(it.name));
+        logs.chain([self.watcher.logs()]).collect()
+    }
+}
+
+fn keys(node: &Node) -> Result<Keys> {
+    Ok(node
+        .ask("KEYS *")?
+        .elements()
+        .iter()
+        .map(Value::text)
+        .collect())
+}

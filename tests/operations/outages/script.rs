@@ -1,0 +1,251 @@
+//! The script of an outage: writes and saves, a crash of one or two servers, and the order in which they return.
+
+use std::fmt;
+use std::ops::Range;
+
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use crate::layout::{Name, Persistence};
+use crate::script::Program;
+
+/// The primary at the start of each script.
+pub(super) const FIRST_PRIMARY: Name = Name(0);
+
+const KEYS_PER_WRITE: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) mode: Mode,
+    /// The program of the watcher in the mixed deployment.
+    pub(super) watcher_in_mix: Program,
+    /// The persistence of each server.
+    pub(super) servers: Vec<Persistence>,
+    pub(super) steps: Vec<Step>,
+}
+
+/// Who replaces a failed primary.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mode {
+    Sentinel,
+    Cluster(Validity),
+}
+
+/// Which replicas of a cluster may take over, according to `cluster-replica-validity-factor`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Validity {
+    /// Those that have synced since their start.
+    RecentData,
+    AnyData,
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Starts a server on its folder. `in_mix` is its program in the mixed deployment.
+    Start { server: Name, in_mix: Program },
+    /// Starts the watcher, and makes the first primary serve.
+    Watch,
+    /// Makes all other servers replicas of the first primary.
+    Replicate,
+    /// Adds the keys with these numbers, and waits until all servers have them.
+    Write(Range<usize>),
+    /// `SAVE`
+    Save(Name),
+    /// A command that saves in the background, and takes seconds. The next steps do not wait for its end.
+    SaveSlowly(Name, &'static str),
+    /// `kill -9`, also of their child processes
+    Crash(Vec<Name>),
+    /// Deletes all files of a server that is down, except its configuration.
+    LoseFiles(Name),
+    /// The watcher notices that the first primary is down, and replaces it if it can.
+    Detect,
+}
+
+struct Generator {
+    rng: SmallRng,
+    script: Script,
+    key_count: usize,
+}
+
+impl Script {
+    pub(super) fn generate(seed: u64) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let count = if rng.random_bool(0.6) { 2 } else { 3 };
+        let script = Self {
+            mode: random_mode(&mut rng, count),
+            watcher_in_mix: Program::random(&mut rng),
+            servers: (0..count).map(|_| random_persistence(&mut rng)).collect(),
+            steps: Vec::new(),
+        };
+        let mut generator = Generator {
+            rng,
+            script,
+            key_count: 0,
+        };
+
+        generator.set_up();
+        generator.age_the_snapshots();
+        generator.begin_slow_saves();
+        let victims = generator.crash();
+        generator.bring_back(victims);
+        generator.write();
+        generator.script
+    }
+
+    fn names(&self) -> impl Iterator<Item = Name> + use<> {
+        (0..self.servers.len()).map(Name)
+    }
+}
+
+fn random_mode(rng: &mut SmallRng, server_count: usize) -> Mode {
+    if rng.random() {
+        return Mode::Sentinel;
+    }
+    // Between two replicas that may both take over, only a head start decides.
+    if server_count == 2 && rng.random() {
+        Mode::Cluster(Validity::AnyData)
+    } else {
+        Mode::Cluster(Validity::RecentData)
+    }
+}
+
+fn random_persistence(rng: &mut SmallRng) -> Persistence {
+    let choices = [Persistence::Off, Persistence::Snapshots, Persistence::Aof];
+    *choices.choose(rng).expect("there are choices")
+}
+
+impl Generator {
+    /// The replicas get the first keys by a full sync, and later ones as commands.
+    fn set_up(&mut self) {
+        self.start(FIRST_PRIMARY);
+        self.add(Step::Watch);
+        self.write();
+        if self.persistence(FIRST_PRIMARY).has_save_points() {
+            self.add(Step::Save(FIRST_PRIMARY));
+        }
+
+        for replica in self.script.names().skip(1) {
+            self.start(replica);
+        }
+        self.add(Step::Replicate);
+        self.write();
+    }
+
+    /// Leaves snapshots of different ages on the disks.
+    fn age_the_snapshots(&mut self) {
+        for server in self.script.names() {
+            if self.persistence(server).has_save_points() && self.rng.random() {
+                self.add(Step::Save(server));
+                self.write();
+            }
+        }
+    }
+
+    fn begin_slow_saves(&mut self) {
+        for server in self.script.names() {
+            if !self.rng.random_bool(0.3) {
+                continue;
+            }
+            if self.persistence(server).has_aof() {
+                self.add(Step::SaveSlowly(server, "BGREWRITEAOF"));
+            } else {
+                // With this snapshot on the disk, it does not matter whether the next one is finished before a crash.
+                self.add(Step::Save(server));
+                self.add(Step::SaveSlowly(server, "BGSAVE"));
+            }
+        }
+    }
+
+    /// Crashes one server or, more often, two. Returns them.
+    fn crash(&mut self) -> Vec<Name> {
+        let mut victims: Vec<Name> = self.script.names().collect();
+        if self.rng.random_bool(0.1) {
+            victims.retain(|server| *server != FIRST_PRIMARY);
+        }
+        victims.truncate(if self.rng.random_bool(0.8) { 2 } else { 1 });
+        self.add(Step::Crash(victims.clone()));
+
+        let mut has_primary_saved = self.persistence(FIRST_PRIMARY) != Persistence::Off;
+        for &server in &victims {
+            let must_lose_files =
+                self.persistence(server) == Persistence::Off && !has_primary_saved;
+            if must_lose_files || self.rng.random_bool(0.2) {
+                self.add(Step::LoseFiles(server));
+                has_primary_saved &= server != FIRST_PRIMARY;
+            }
+        }
+        victims
+    }
+
+    /// Starts the servers again. The primary is mostly the last, and often so late that the watcher notices.
+    fn bring_back(&mut self, mut down: Vec<Name>) {
+        if self.rng.random_bool(0.3) {
+            down.reverse();
+        }
+        while let Some(server) = down.pop() {
+            let is_any_replica_up = down.len() + 1 < self.script.servers.len();
+            if server == FIRST_PRIMARY && is_any_replica_up && self.rng.random_bool(0.8) {
+                self.add(Step::Detect);
+            }
+            self.start(server);
+        }
+    }
+
+    fn start(&mut self, server: Name) {
+        let in_mix = match self.persistence(server) {
+            Persistence::Off => Program::Redis,
+            _ => Program::random(&mut self.rng),
+        };
+        self.add(Step::Start { server, in_mix });
+    }
+
+    fn write(&mut self) {
+        let first = self.key_count;
+        self.key_count += KEYS_PER_WRITE;
+        self.add(Step::Write(first..self.key_count));
+    }
+
+    fn persistence(&self, server: Name) -> Persistence {
+        self.script.servers[server.0]
+    }
+
+    fn add(&mut self, step: Step) {
+        self.script.steps.push(step);
+    }
+}
+
+impl fmt::Display for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mode, in_mix) = (self.mode, self.watcher_in_mix);
+        write!(f, "     {mode:?} (in the mix: as {in_mix:?})")?;
+        for (name, persistence) in self.names().zip(&self.servers) {
+            write!(f, "\n     {name} has persistence: {persistence:?}")?;
+        }
+        for (number, step) in (1..).zip(&self.steps) {
+            write!(f, "\n{number:3}. {step}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start { server, in_mix } => {
+                write!(f, "{server} starts (in the mix: as {in_mix:?})")
+            }
+            Self::Watch => write!(f, "the watcher starts"),
+            Self::Replicate => write!(f, "the other servers follow {FIRST_PRIMARY}"),
+            Self::Write(numbers) => write!(f, "the primary gets the keys {numbers:?}"),
+            Self::Save(server) => write!(f, "{server}: SAVE"),
+            Self::SaveSlowly(server, command) => write!(f, "{server}: a slow {command}"),
+            Self::Crash(servers) => {
+                let names: Vec<String> = servers.iter().map(Name::to_string).collect();
+                write!(f, "a crash of {}", names.join(" and "))
+            }
+            Self::LoseFiles(server) => write!(f, "{server} loses its files"),
+            Self::Detect => write!(f, "the watcher notices that {FIRST_PRIMARY} is down"),
+        }
+    }
+}
