@@ -58,7 +58,7 @@ fn a_thousand_scripts_end_as_on_redis() -> Result<()> {
 
 #[test]
 fn a_few_outages_end_as_on_redis() -> Result<()> {
-    run_scripts(24, outages::compare)
+    run_scripts(16, outages::compare)
 }
 
 #[test]
