@@ -8,10 +8,8 @@
 //! the role that the `layout` gives it, and the same data as on Redis.
 //!
 //! The scripts avoid the cases in which Dovetail differs on purpose, so the data must be equal:
-//! - A promoted server keeps its data if it restarts with an outdated `replicaof`. So each promotion is saved with
-//!   `CONFIG REWRITE`, as Sentinel does it.
-//! - Dovetail does not ignore the newer of a snapshot and an AOF. So `CONFIG SET appendonly yes` is saved in the same way,
-//!   and no backup from before it is restored.
+//! - Dovetail does not ignore the newer of a snapshot and an AOF. So `CONFIG SET appendonly yes` is saved with
+//!   `CONFIG REWRITE`, and no backup from before it is restored.
 //! - Redis leaves the snapshot of a full sync on the disk even if persistence is off. So such a server loses its files
 //!   whenever it ends, like a container without a volume.
 //!

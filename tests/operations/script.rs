@@ -165,7 +165,7 @@ impl Generator {
             0..25 => self.write(self.layout.source_of(server).unwrap_or(server)),
             25..50 => self.interrupt(server),
             50..60 => self.follow(server),
-            60..68 if member.live.primary.is_some() => self.promote(server, Step::Promote(server)),
+            60..68 if member.live.primary.is_some() => self.add(Step::Promote(server)),
             68..80 => self.fail_over_to(server),
             80..86 => self.add(Step::RewriteConfig(server)),
             86..92 if member.live.persistence != Persistence::Off => self.send(server, "SAVE"),
@@ -252,15 +252,7 @@ impl Generator {
         if let Some(from) = self.layout[to].live.primary
             && self.layout.source_of(to) == Some(from)
         {
-            self.promote(to, Step::Failover { from, to });
-        }
-    }
-
-    /// Adds a step that promotes `server`, and removes the outdated `replicaof` from its configuration.
-    fn promote(&mut self, server: Name, promotion: Step) {
-        self.add(promotion);
-        if self.layout[server].file.primary.is_some() {
-            self.add(Step::RewriteConfig(server));
+            self.add(Step::Failover { from, to });
         }
     }
 
