@@ -22,6 +22,7 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replaced_primary_ends_its_endless_script,
     a_member_describes_the_shard_while_it_loads,
+    a_member_without_news_answers_between_the_slow_steps_of_its_load,
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,
     a_copy_of_the_primary_is_refused,
@@ -148,8 +149,9 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
     Ok(())
 }
 
-fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch().option("rdbcompression", "no"))?;
+/// Starts three members, and gives the primary a snapshot of 6,000 keys with a kilobyte each.
+fn members_with_data(setup: &Setup) -> Result<Members> {
+    let members = Members::start(setup.launch().option("rdbcompression", "no"))?;
     let fill = "for key = 1, 6000 do redis.call('SETRANGE', key, 1024, 'x') end";
     let mut writer = members.servers[0].client()?;
     ensure!(!writer.call(&["EVAL", fill, "0"])?.is_error());
@@ -157,6 +159,11 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
         Ok((!writer.say("BGREWRITEAOF")?.is_error()).then_some(()))
     })?;
     await_no_child(&mut writer)?;
+    Ok(members)
+}
+
+fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
+    let mut members = members_with_data(setup)?;
 
     // The former primary needs ten minutes for its keys, so only the others can tell it who has replaced it.
     let old = kill(members.servers.remove(0))?;
@@ -207,6 +214,26 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
     })?;
     ensure!(subscriber.read()?.to_string().contains("+switch-master"));
 
+    ensure!(field(&mut client, "loading")? == "1");
+    Ok(())
+}
+
+fn a_member_without_news_answers_between_the_slow_steps_of_its_load(setup: &Setup) -> Result<()> {
+    let mut members = members_with_data(setup)?;
+
+    // The others cannot log in, as if each attempt timed out. The load takes 50 minutes, in steps of half a second.
+    let old = kill(members.servers.remove(0))?;
+    let slowly = (members.launch.clone())
+        .option("requirepass", "example")
+        .option("key-load-delay", "500000")
+        .option("loading-process-events-interval-bytes", "1024");
+    let port = old.port();
+    let loading = slowly.spawn_in(old.into_dir(), port)?;
+    let mut client = until("a connection", || Ok(loading.client().ok()))?;
+    client.expect("AUTH example", OK)?;
+
+    let unknown = "-IDONTKNOW This member knows no primary. Ask another member\r\n";
+    client.expect("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", unknown)?;
     ensure!(field(&mut client, "loading")? == "1");
     Ok(())
 }

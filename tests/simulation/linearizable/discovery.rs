@@ -13,6 +13,8 @@ use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 const HEARTBEATS: Micros = Micros::from_millis(500);
 /// A shard replaces its primary within this time, and an idle primary notices that it has lost its majority.
 const DETECTION: Micros = Micros::from_secs(3);
+/// A member reminds its subscribers of the primary once within this time.
+const REMINDER: Micros = Micros::from_millis(10_500);
 
 /// The members that `asked` offers for reads.
 fn offered_replicas(cluster: &mut Cluster, asked: NodeId) -> Vec<NodeId> {
@@ -209,6 +211,62 @@ fn the_first_answer_of_a_restarted_replica_names_the_primary() {
         cluster.run_for(HEARTBEATS);
         cluster.start(replica);
         assert_eq!(say(cluster, replica, question), address);
+        Ok(())
+    });
+}
+
+/// Subscribes to all events, as Lettuce does, and discards those that come at once.
+fn listen_to(cluster: &mut Cluster, member: NodeId) -> Connection {
+    let mut subscriber = Connection::open(cluster, member, "PSUBSCRIBE +*");
+    cluster.run_for(HEARTBEATS);
+    subscriber.received();
+    subscriber
+}
+
+/// Checks that `events` has only reminders of `primary`, and few of them. Any other event would make some client reconnect.
+#[track_caller]
+fn assert_reminded_of(cluster: &Cluster, events: &str, primary: NodeId) {
+    let reminder = format!("master mymaster {} 6379", cluster.address(primary).ip());
+    let count = events.matches("pmessage").count();
+    assert!((1..=2).contains(&count), "{events:?}");
+    assert_eq!(events.matches("+reset-master").count(), count, "{events:?}");
+    assert_eq!(events.matches(&reminder).count(), count, "{events:?}");
+}
+
+#[test]
+fn subscribers_that_have_missed_the_election_after_a_restart_of_all_members_are_reminded() {
+    with_three(|cluster, members @ [old, others @ ..]| {
+        for member in members {
+            cluster.kill(member, CrashKind::Process);
+        }
+        for member in others {
+            cluster.start(member);
+        }
+        let new = await_write(cluster, &others, DETECTION)?;
+        cluster.start(old);
+        cluster.run_for(DETECTION);
+
+        // The client's first lookup can fail, so one reminder is not enough.
+        let mut subscribers = members.map(|member| listen_to(cluster, member));
+        for _ in 0..2 {
+            cluster.run_for(REMINDER);
+            for subscriber in &mut subscribers {
+                assert_reminded_of(cluster, &subscriber.received(), new);
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_member_that_knows_no_primary_sends_no_reminders() {
+    with_three(|cluster, [primary, others @ ..]| {
+        cluster.partition(&[primary], &others, Traffic::Held);
+        cluster.run_for(DETECTION);
+
+        let mut subscriber = Connection::open(cluster, primary, "SUBSCRIBE +reset-master");
+        cluster.run_for(REMINDER);
+        assert_eq!(subscriber.received(), "");
         Ok(())
     });
 }

@@ -12,7 +12,7 @@ use super::primary::disk_backlog::AofHold;
 use super::primary::failover::FailoverPhase;
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
-use super::quorum::{Election, Overheard, Quorum};
+use super::quorum::{Discovery, Election, Quorum};
 use super::replica::origin::Origin;
 use super::replica::own_changes::OwnChanges;
 use super::replica::primary_state::PrimaryConn;
@@ -117,8 +117,8 @@ pub(crate) struct Replication {
     pub(super) quorum: Option<Box<Quorum>>,
     /// Set if the shard elects its own primary.
     pub(super) election: Option<Box<Election>>,
-    /// What this member has heard of the others before its election began.
-    pub(super) overheard: Overheard,
+    /// What this member tells the clients that look for the primary.
+    pub(super) discovery: Discovery,
     /// How much of the stream the AOF describes.
     pub(super) aof_stream: StreamWriter,
     pub(super) own_changes: OwnChanges,
@@ -174,7 +174,7 @@ impl Replication {
             needs_majority: false,
             quorum: None,
             election: None,
-            overheard: Overheard::default(),
+            discovery: Discovery::default(),
             aof_stream: StreamWriter::default(),
             own_changes: OwnChanges::default(),
             blank_id: None,

@@ -46,7 +46,7 @@ mod term;
 
 pub(crate) use dismissal::check_publisher;
 pub(crate) use election::{
-    DISCOVERY_COMMANDS, Election, Overheard, awaits_members, due as next_election_step,
+    DISCOVERY_COMMANDS, Discovery, Election, awaits_members, due as next_election_step,
     knows_primary, on_member_event,
 };
 pub(super) use election::{check_member_changes, handover_timeout, on_heartbeat};

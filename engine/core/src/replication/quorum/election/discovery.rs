@@ -2,6 +2,7 @@
 //!
 //! Shape: a member describes the shard as a sentinel would, and lists the other members both as replicas and as sentinels.
 //! It names a primary only while it hears from one that serves. Otherwise, an error sends clients on to the next member.
+//! It announces a new primary once, and then keeps reminding its subscribers to ask, because they can miss a message.
 //! Each library has its own idea of these replies, so run `cargo x client-suites failover` after any change (decision 0053).
 //! On `quorum-discovery-port`, it also says that it is a sentinel (`client::discovery_port`).
 
@@ -11,13 +12,25 @@ use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::{Publication, Topic, deliver};
 use crate::replication::primary::failover::fail_over_to_any;
 use crate::replication::state::Replication;
-use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Flags, Group, Outcome, docs, refuse};
 use dovetail_config::{Config, MemberAddress};
 use dovetail_quorum::{Fitness, Role};
 use dovetail_resp::{Args, Reply};
+
+/// How often a member that knows the primary tells its subscribers to ask for it again.
+const REMINDER_PERIOD: Micros = Micros::from_secs(10);
+
+/// What a member keeps for the clients that look for the primary. Unlike the election, it exists during the load.
+#[derive(Debug, Default)]
+pub(crate) struct Discovery {
+    /// The members that have sent heartbeats while this server had no election.
+    pub(super) heartbeat_senders: Vec<Peer>,
+    /// The primary that the last `+switch-master` has named.
+    announced: Option<MemberAddress>,
+    next_reminder: Micros,
+}
 
 /// The commands that only a server with `quorum-members` has.
 pub(crate) const SPECS: &[ServerSpec] = &[row("sentinel", -2, |_, _| {
@@ -100,10 +113,15 @@ fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
 
 /// The entry of the primary that this member names to clients.
 fn named_primary(replication: &Replication, now: Micros) -> Option<&Peer> {
-    match replication.election.as_deref() {
-        Some(election) => election.serving_primary(),
-        None => replication.overheard.serving_primary(now),
+    if let Some(election) = &replication.election {
+        return election.serving_primary();
     }
+
+    // Take the member that has most recently said that it serves.
+    let serves = |peer: &&Peer| peer.status().is_some_and(|status| status.is_serving);
+    let senders = replication.discovery.heartbeat_senders.iter();
+    let primaries = senders.filter(|peer| peer.is_up(now)).filter(serves);
+    primaries.max_by_key(|peer| peer.up_until())
 }
 
 /// Whether this member can tell clients where the primary is.
@@ -115,7 +133,7 @@ pub(crate) fn knows_primary(replication: &Replication, now: Micros) -> bool {
 fn known_members(replication: &Replication) -> &[Peer] {
     match replication.election.as_deref() {
         Some(election) => &election.peers,
-        None => replication.overheard.members(),
+        None => &replication.discovery.heartbeat_senders,
     }
 }
 
@@ -184,20 +202,19 @@ fn primaries(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
     let replication = &ctx.server.replication;
     let fields = match named_primary(replication, ctx.now.monotonic) {
         Some(peer) => Some(describe_primary(peer, "master", ctx.config)),
-        None => {
-            let last = replication.election.as_deref().and_then(last_primary);
-            last.map(|peer| describe_primary(peer, "s_down,o_down,master", ctx.config))
-        }
+        None => last_primary(replication)
+            .map(|peer| describe_primary(peer, "s_down,o_down,master", ctx.config)),
     };
     write_all(&mut ctx.reply, fields.as_slice());
     Ok(())
 }
 
 /// The primary that clients were last told about, or else any member.
-fn last_primary(election: &Election) -> Option<&Peer> {
-    let mut peers = election.peers.iter();
-    let last = peers.find(|peer| Some(peer.address()) == election.announced.as_ref());
-    last.or(election.peers.first())
+fn last_primary(replication: &Replication) -> Option<&Peer> {
+    let peers = &replication.election.as_ref()?.peers;
+    let announced = replication.discovery.announced.as_ref();
+    let last = peers.iter().find(|peer| Some(peer.address()) == announced);
+    last.or(peers.first())
 }
 
 /// `SENTINEL REPLICAS name`. Clients read from each replica that is up, so a member counts as up only if it follows
@@ -330,33 +347,37 @@ fn help(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Publishes `+switch-master` when another member has begun to serve. Some clients, such as Jedis, wait for this message.
-pub(super) fn announce_primary(election: &mut Election, server: &mut ServerState) {
-    let Some(new) = election.serving_primary().map(Peer::address) else {
+/// Publishes `+switch-master` when another member has begun to serve, and otherwise a reminder if one is due.
+///
+/// Each member does this, also while it loads, because a client may listen only to the member that it has asked.
+pub(super) fn announce_primary(ctx: &mut ServerCtx<'_>) {
+    let now = ctx.now.monotonic;
+    let Some(primary) = named_primary(ctx.server.replication, now) else {
         return;
     };
-    if election.announced.as_ref() == Some(new) {
+    let discovery = &ctx.server.replication.discovery;
+    let (old, new) = (discovery.announced.as_ref(), primary.address());
+    let name = &ctx.config.replication.quorum_name;
+
+    let (channel, message) = if old != Some(new) {
+        // After a restart, this member does not know which primary its subscribers have.
+        let (name, old) = (name.to_text(), old.unwrap_or(new));
+        let message = format!("{name} {} {} {} {}", old.host, old.port, new.host, new.port);
+        ("+switch-master", message)
+    } else if now >= discovery.next_reminder {
+        // Lettuce asks for the primary only after an event. Other libraries ignore this one, whereas Vert.x would
+        // reconnect after each `+switch-master`.
+        let message = format!("master {} {} {}", name.to_text(), new.host, new.port);
+        ("+reset-master", message)
+    } else {
         return;
-    }
+    };
 
-    let new = new.clone();
-    let old = election.announced.replace(new.clone());
-    publish_switch(&mut server.ctx(), old.as_ref(), &new);
-}
-
-pub(super) fn publish_switch(
-    ctx: &mut ServerCtx<'_>,
-    old: Option<&MemberAddress>,
-    new: &MemberAddress,
-) {
-    // After a restart, this member does not know which primary its subscribers have.
-    let old = old.unwrap_or(new);
-    let name = ctx.config.replication.quorum_name.to_text();
-    let message = format!("{name} {} {} {} {}", old.host, old.port, new.host, new.port);
-
+    ctx.server.replication.discovery.announced = Some(new.clone());
+    ctx.server.replication.discovery.next_reminder = now.plus(REMINDER_PERIOD);
     let publication = Publication {
         topic: Topic::Channel,
-        channel: "+switch-master".into(),
+        channel: channel.into(),
         message: message.into(),
     };
     deliver(ctx, &publication);

@@ -20,13 +20,13 @@ mod role;
 mod rollback;
 mod startup;
 
-pub(crate) use discovery::{SPECS as DISCOVERY_COMMANDS, knows_primary};
+pub(crate) use discovery::{Discovery, SPECS as DISCOVERY_COMMANDS, knows_primary};
 pub(super) use info::info;
 pub(super) use peer::busy::BUSY_MAX;
 pub(crate) use peer::busy::{is_busy_notice, on_busy_notice};
 pub(in crate::replication) use peer::on_heartbeat;
 pub(crate) use peer::on_member_event;
-pub(crate) use startup::{Overheard, awaits_members};
+pub(crate) use startup::awaits_members;
 
 use super::{Ballot, Quorum, lineage};
 use crate::AT_ONCE;
@@ -68,8 +68,6 @@ pub(crate) struct Election {
     own: Heartbeat,
     /// The elected member for which this server has taken its role.
     obeyed: Option<ServerId>,
-    /// The primary that clients were last told about.
-    announced: Option<MemberAddress>,
     /// Until when this server asks the others to elect it in place of the present primary.
     claim_until: Micros,
     /// Since when this server has had a problem that would keep it from serving.
@@ -106,7 +104,6 @@ impl Election {
             in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
             own: Heartbeat::first(busy::draw_run(server), ClusterIdentity::of(server), status),
             obeyed: None,
-            announced: None,
             claim_until: Micros(0),
             degraded_since: None,
             load: OwnLoad::default(),
@@ -168,7 +165,6 @@ impl Election {
             cluster::obey(self, server);
         } else {
             role::obey(self, server);
-            discovery::announce_primary(self, server);
         }
 
         self.end_obstructing_script(server);
@@ -464,6 +460,9 @@ pub(super) fn tick(server: &mut ServerState) {
     if is_wanted {
         election.advance(server);
         server.replication.election = Some(election);
+        if server.cluster.is_none() {
+            discovery::announce_primary(&mut server.ctx());
+        }
     } else {
         election
             .peers
