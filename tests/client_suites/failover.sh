@@ -20,7 +20,7 @@ echo "<?php require '$(echo "$TMPDIR"/php-nrk-predis-*)/autoload.php';" >php/ven
 ip rule add pref 2 lookup local
 ip rule del pref 0
 
-for scenario in ${DOVETAIL_SCENARIOS:-counts defaults loading cut-off discovery-port frozen-host}; do
+for scenario in ${DOVETAIL_SCENARIOS:-counts defaults loading cut-off discovery-port frozen-host restart-all password}; do
     if [[ $scenario == counts ]]; then
         group counts python3 -u "$suite/counts.py"
     else

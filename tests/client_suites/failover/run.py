@@ -12,16 +12,23 @@ import sys
 import threading
 import time
 import zlib
+from dataclasses import dataclass
 from pathlib import Path
 
 import compilers
-from shard import DISCOVERY_OFFSET, LOGS, PORTS, Shard, ask, connect, poll
+from shard import DISCOVERY_OFFSET, LOGS, PASSWORD, PORTS, Shard, ask, connect, poll
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs/operations/failover-clients.md"
+SPRING = Path(__file__).with_name("spring")
 
 # So many seconds after a fault, each worker must succeed and none may fail, for as long as the test watches.
 RECOVERY_SECS = 10
 WATCH_SECS = 2
+
+# After a restart of all members, the programs get this long from the moment when the shard is back.
+RESTART_RECOVERY_SECS = 30
+# All members are down for so long that clients no longer reconnect at once, and so miss the announcement of the primary.
+OUTAGE_SECS = 5
 
 # The member that the programs ask first.
 FIRST = PORTS[0]
@@ -30,7 +37,7 @@ FIRST = PORTS[0]
 SLOW_LOAD_KEYS = 20_000
 SLOW_LOAD = "--key-load-delay 10000 --loading-process-events-interval-bytes 1024"
 
-# For each language of the guide: the name of the file, and the command that runs it.
+# For each language of the guide but Java: the name of the file, and the command that runs it.
 LANGUAGES = {
     "python": ("example.py", ["python3", "-u"]),
     "js": ("example.js", ["node"]),
@@ -38,13 +45,13 @@ LANGUAGES = {
     "ruby": ("example.rb", ["ruby", "-W0"]),
     "perl": ("example.pl", ["perl"]),
     "go": ("example.go", None),
-    "java": ("Visits.java", None),
     "yaml": ("application.yaml", None),
     "haproxy": ("haproxy.cfg", ["haproxy", "-db", "-f"]),
 }
 
 
 # Each fault begins, yields while the test judges the programs, and then repairs the shard.
+# It can yield the time by which the programs must have recovered, if that is not the usual one.
 
 
 def crash(shard):
@@ -103,30 +110,65 @@ def freeze(shard):
     shard.processes[FIRST].send_signal(signal.SIGCONT)
 
 
+def restart_of_all(shard):
+    """As after a power failure. The former primary is back last, so another member replaces it."""
+    former = shard.primary()
+    others = [port for port in PORTS if port != former]
+
+    # No member may live to see that another has failed.
+    for process in shard.processes.values():
+        process.send_signal(signal.SIGSTOP)
+    shard.stop()
+    time.sleep(OUTAGE_SECS)
+
+    for port in others:
+        shard.start(port)
+    shard.primary(others)
+    shard.start(former)
+    assert shard.primary() != former, "the primary has not changed"
+    yield time.monotonic() + RESTART_RECOVERY_SECS
+
+
 def faults_of(scenario):
     """A fault of the first member hits a primary after `first_member_takes_over`, and a replica the next time."""
     failovers = int(os.environ.get("DOVETAIL_FAILOVERS", 20))
     cycle = itertools.cycle([crash, planned_failover, crash_and_restart, planned_failover])
+    each_once = [first_member_takes_over, crash, planned_failover, slow_load, first_member_takes_over, cut_off]
     return {
         "defaults": list(itertools.islice(cycle, 2 * failovers)),
         "loading": [first_member_takes_over, slow_load, slow_load],
         "cut-off": [first_member_takes_over, isolation, first_member_takes_over, cut_off, cut_off],
-        "discovery-port": [first_member_takes_over, crash, planned_failover, slow_load, first_member_takes_over, cut_off],
+        "discovery-port": each_once,
         "frozen-host": [first_member_takes_over, freeze],
+        "restart-all": [first_member_takes_over, restart_of_all, restart_of_all],
+        "password": [first_member_takes_over, freeze, restart_of_all, *each_once],
     }[scenario]
 
 
+@dataclass
+class Example:
+    """The source files of a program, by their names."""
+
+    name: str
+    files: dict
+    # For Java: the folder of the libraries if it has another name, and the class to run.
+    library: str = ""
+    main_class: str = "example.Visits"
+    # The workers that must report a success. Others count from their first one.
+    workers: tuple = ()
+
+
 class Program:
-    def __init__(self, scenario, name, command, is_client):
-        self.name = name
+    def __init__(self, scenario, example, command, is_client):
+        self.name = example.name
         self.command = command
         self.is_client = is_client
         self.problems = []
-        self.last_success = {}
+        self.last_success = dict.fromkeys(example.workers, 0)
         self.last_failure = (0, "")
         self.slowest_recovery = 0
 
-        self.log = open(LOGS / f"{scenario}-{name}.log", "a", buffering=1)
+        self.log = open(LOGS / f"{scenario}-{self.name}.log", "a", buffering=1)
         self.start()
 
     def start(self):
@@ -144,7 +186,7 @@ class Program:
     def read(self):
         for line in self.process.stdout:
             now = time.monotonic()
-            match = re.match(r"(\d+ )?(ok|failed) ", line)
+            match = re.match(r"(?:(\d+) )?(ok|failed) ", line)
             if match and match[2] == "ok":
                 self.last_success[match[1]] = now
                 continue
@@ -157,14 +199,14 @@ class Program:
         """Whether each worker has had a success since then."""
         return min(self.last_success.values(), default=0) > since
 
-    def judge(self, fault, began):
-        deadline = began + RECOVERY_SECS
+    def judge(self, fault, began, deadline):
         failed_at, error = self.last_failure
         self.slowest_recovery = max(self.slowest_recovery, failed_at - began)
         if failed_at > deadline:
             self.problems.append(f"{fault}: {error}")
         elif not self.works_since(deadline):
-            self.problems.append(f"{fault}: a worker stands still")
+            idle = [worker for worker, at in self.last_success.items() if at <= deadline]
+            self.problems.append(f"{fault}: these workers stand still: {idle}")
 
 
 def adapt(source, scenario):
@@ -181,40 +223,57 @@ def adapt(source, scenario):
     return source
 
 
-def examples(scenario):
-    """The name of each section in the guide that has a program, and its sources by language."""
+def sections():
+    """The name of each section in the guide that has a program, and its blocks by the names of their files."""
+
+    def file_name(language, source):
+        if language == "java":
+            return re.search(r"public class (\w+)", source)[1] + ".java"
+        return LANGUAGES[language][0]
+
     for section in GUIDE.read_text().split("\n## ")[1:]:
         name = section.split("\n")[0].lower().replace(" ", "-")
         blocks = re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", section)
-        sources = {language: adapt(source, scenario) for language, source in blocks}
-        yield name, sources
-
-        # At Spring's defaults, Lettuce asks for the primary in each transaction, and in another way. It never leaves a frozen one.
-        if name == "spring-boot" and scenario != "frozen-host":
-            settings = re.sub(r"(?m)^.*read-from.*\n", "", sources["yaml"]).replace("enabled: true", "enabled: false")
-            yield f"{name}-plain", {**sources, "yaml": settings}
+        if blocks:
+            yield name, {file_name(language, source): source for language, source in blocks}
 
 
-def build(name, sources):
-    """Writes the files of a section, and compiles them. Returns the commands that run them, by language."""
+def examples(scenario):
+    guide = dict(sections())
+
+    # Spring's configuration is only safe as a whole, so no scenario changes it. No other program has a password.
+    files = guide.pop("spring-boot") | {"MoreWorkers.java": (SPRING / "MoreWorkers.java").read_text()}
+    yield Example("spring-boot", files, library="spring-session", workers=("0", "1", "2", "3"))
+    if scenario == "password":
+        return
+
+    for name, files in guide.items():
+        yield Example(name, {file: adapt(source, scenario) for file, source in files.items()})
+
+    # Many applications will not follow the guide. With these settings, Lettuce looks for the primary in two other ways.
+    for settings in ["read-from"] if scenario == "frozen-host" else ["read-from", "defaults"]:
+        files = {
+            "Counter.java": (SPRING / "Counter.java").read_text(),
+            "application.yaml": adapt((SPRING / f"{settings}.yaml").read_text(), scenario),
+        }
+        yield Example(f"spring-{settings}", files, library="spring-boot", main_class="example.Counter")
+
+
+def build(example):
+    """Writes the files of an example, and compiles them. Returns the commands that run them."""
     # Scenarios with the same code share a folder, so that it is compiled once.
-    code = "".join(source for language, source in sources.items() if language != "yaml")
-    folder = Path(f"{name}-{zlib.crc32(code.encode())}").resolve()
+    code = "".join(source for name, source in example.files.items() if name != "application.yaml")
+    folder = Path(f"{example.name}-{zlib.crc32(code.encode())}").resolve()
     folder.mkdir(exist_ok=True)
+    for name, source in example.files.items():
+        (folder / name).write_text(source)
 
-    commands = {}
-    for language, source in sources.items():
-        file_name, interpreter = LANGUAGES[language]
-        file = folder / file_name
-        file.write_text(source)
-
-        if language == "go":
-            commands[language] = compilers.go(file, folder)
-        elif language == "java":
-            commands[language] = compilers.java(name.removesuffix("-plain"), [file], "example.Visits", folder)
-        elif interpreter:
-            commands[language] = [*interpreter, file]
-    return commands
+    if java_files := list(folder.glob("*.java")):
+        return [compilers.java(example.library or example.name, java_files, example.main_class, folder)]
+    if "example.go" in example.files:
+        return [compilers.go(folder / "example.go", folder)]
+    interpreters = dict(LANGUAGES.values())
+    return [[*interpreters[name], folder / name] for name in example.files]
 
 
 def await_start(clients, circumstances):
@@ -248,15 +307,15 @@ def fill(port):
 def run(scenario, shard, programs):
     faults = faults_of(scenario)
     chosen = os.environ.get("DOVETAIL_CLIENTS", "").split()
-    wanted = [(name, sources) for name, sources in examples(scenario) if name in chosen or not chosen]
-    built = [(name, build(name, sources)) for name, sources in wanted]
+    wanted = [example for example in examples(scenario) if example.name in chosen or not chosen]
+    built = [(example, build(example)) for example in wanted]
 
     primary = shard.primary()
     if slow_load in faults:
         fill(primary)
-    for name, commands in built:
-        for language, command in commands.items():
-            programs.append(Program(scenario, name, command, is_client=language != "haproxy"))
+    for example, commands in built:
+        for command in commands:
+            programs.append(Program(scenario, example, command, is_client=command[0] != "haproxy"))
     clients = [program for program in programs if program.is_client]
     await_start(clients, "before any fault")
 
@@ -265,10 +324,11 @@ def run(scenario, shard, programs):
         name = f"{fault.__name__} (fault {number})"
         print(f"# {time.strftime('%T')} {name}")
         began = time.monotonic()
-        for _ in fault(shard):
-            time.sleep(max(0, began + RECOVERY_SECS - time.monotonic()) + WATCH_SECS)
+        for own_deadline in fault(shard):
+            deadline = own_deadline or began + RECOVERY_SECS
+            time.sleep(max(0, deadline - time.monotonic()) + WATCH_SECS)
             for client in clients:
-                client.judge(name, began)
+                client.judge(name, began, deadline)
             if number == len(faults) and fault in (slow_load, cut_off):
                 restart(clients, f"during {name}")
 
@@ -281,7 +341,7 @@ def run(scenario, shard, programs):
 
 
 def main(scenario):
-    shard = Shard(scenario)
+    shard = Shard(scenario, f"--requirepass {PASSWORD}" if scenario == "password" else "")
     programs = []
     try:
         sys.exit(0 if run(scenario, shard, programs) else 1)

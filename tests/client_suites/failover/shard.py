@@ -12,6 +12,9 @@ LOGS = Path(os.environ["LOGS"])
 PORTS = [7001, 7002, 7003]
 DISCOVERY_OFFSET = 20000
 
+# The guide's password. A shard that has none accepts it too, if the client also names the user.
+PASSWORD = "example"
+
 # How long the shard and the programs get to start.
 PATIENCE_SECS = 120
 
@@ -34,7 +37,7 @@ def wait_for(what, condition):
 
 
 def connect(port):
-    return redis.Redis.from_url(f"redis://127.0.0.1:{port}", socket_timeout=10, decode_responses=True)
+    return redis.Redis.from_url(f"redis://default:{PASSWORD}@127.0.0.1:{port}", socket_timeout=10, decode_responses=True)
 
 
 def ask(port, request):
@@ -73,11 +76,11 @@ class Shard:
         for port in PORTS:
             self.kill(port)
 
-    def primary(self):
-        """Waits until all members have a vote and name the same primary, and returns its port."""
+    def primary(self, members=PORTS):
+        """Waits until all `members` have a vote and name the same primary, and returns its port."""
 
         def agreed():
-            infos = [ask(port, "INFO") for port in PORTS]
+            infos = [ask(port, "INFO") for port in members]
             named = {info.get("quorum_primary") for info in infos}
             is_whole = all(info.get("quorum_has_vote") for info in infos)
             return is_whole and len(named) == 1 and named.pop()

@@ -15,11 +15,19 @@ use crate::workspace::{Workspace, output_of, program, require};
 /// Each library for Java gets a folder of its own, because they need different versions of Netty and SLF4J.
 const JAVA: &[(&str, &[&str])] = &[
     ("spring-boot", SPRING_BOOT),
+    ("spring-session", SPRING_SESSION),
     ("redisson", &["org.redisson:redisson:4.8.0"]),
     ("jedis", &["redis.clients:jedis:8.0.2"]),
 ];
 const SPRING_BOOT: &[&str] = &[
     "org.springframework.boot:spring-boot-starter-data-redis:4.2.1",
+    "org.apache.commons:commons-pool2:2.13.1",
+];
+/// With these, Spring Boot also starts a web server, so the programs that need no sessions do without them.
+const SPRING_SESSION: &[&str] = &[
+    "org.springframework.boot:spring-boot-starter-data-redis:4.2.1",
+    "org.springframework.boot:spring-boot-starter-session-data-redis:4.2.1",
+    "org.springframework.boot:spring-boot-starter-webmvc:4.2.1",
     "org.apache.commons:commons-pool2:2.13.1",
 ];
 

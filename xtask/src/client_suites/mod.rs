@@ -79,7 +79,8 @@ const CLIENTS: &[Client] = &[
         format: results::GO,
         tests_min: 157,
     },
-    // The programs of docs/operations/failover-clients.md: 15 in each of four scenarios, 14 on a frozen host, and 44 counts.
+    // The programs of docs/operations/failover-clients.md: 16 in each of five scenarios, 15 on a frozen host, one with a
+    // password, and 44 counts.
     Client {
         name: "failover",
         packages: "haproxy libredis-perl nodejs php-cli php-redis python3 python3-async-timeout ruby \
@@ -90,7 +91,7 @@ const CLIENTS: &[Client] = &[
             Source::new("trixie", "ruby-redis-client", "0.22.2"),
         ],
         format: results::TAP,
-        tests_min: 118,
+        tests_min: 140,
     },
     // Celery, RQ and BullMQ, each with three kinds of fault.
     Client {
