@@ -157,7 +157,7 @@ fn members(election: &Election, now: Micros) -> Vec<NodeId> {
 }
 
 /// Gives this node the role on the bus that follows from the election, and notes the outcome for the bus.
-pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
+pub(super) fn apply_result(election: &mut Election, server: &mut ServerState) {
     let now = server.now.monotonic;
     if let Some(bus) = &mut server.cluster {
         bus.set_checked_mates(CheckedMates {
@@ -182,7 +182,7 @@ pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
     if !state.is_in_charge() {
         state.leadership = Leadership::ByPrimaries;
         state.cut_off_at = patience;
-        election.obeyed = None;
+        election.accepted_primary = None;
         return;
     }
 
@@ -204,14 +204,14 @@ pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
         state.defers_until = Some(now);
     }
 
-    let is_new = election.obeyed != Some(id);
-    let has_obeyed = if id == election.own.status.id() {
+    let is_new = election.accepted_primary != Some(id);
+    let has_role = if id == election.own.status.id() {
         lead(server, is_new)
     } else {
         follow(server, node, is_new)
     };
-    if has_obeyed {
-        election.obeyed = Some(id);
+    if has_role {
+        election.accepted_primary = Some(id);
     }
 }
 

@@ -67,7 +67,7 @@ pub(crate) struct Election {
     /// The latest status of this server.
     own: Heartbeat,
     /// The elected member for which this server has taken its role.
-    obeyed: Option<ServerId>,
+    accepted_primary: Option<ServerId>,
     /// Until when this server asks the others to elect it in place of the present primary.
     claim_until: Micros,
     /// Since when this server has had a problem that would keep it from serving.
@@ -103,7 +103,7 @@ impl Election {
             own_entry: OwnEntry::default(),
             in_cluster: server.cluster.is_some().then(ClusterElectionState::default),
             own: Heartbeat::first(busy::draw_run(server), ClusterIdentity::of(server), status),
-            obeyed: None,
+            accepted_primary: None,
             claim_until: Micros(0),
             degraded_since: None,
             load: OwnLoad::default(),
@@ -156,15 +156,15 @@ impl Election {
         };
 
         // While a primary is elected, positions change with every write and matter to nobody.
-        let is_news = self.own.update(status, self.obeyed.is_none());
+        let is_news = self.own.update(status, self.accepted_primary.is_none());
         self.own.kept = rollback::Kept::of(server);
         let own_entry = self.peer(self.own.status.id());
         self.own.entry = own_entry.map(|peer| peer.address().to_string());
         self.forget_replaced();
         if self.in_cluster.is_some() {
-            cluster::obey(self, server);
+            cluster::apply_result(self, server);
         } else {
-            role::obey(self, server);
+            role::apply_result(self, server);
         }
 
         self.end_obstructing_script(server);

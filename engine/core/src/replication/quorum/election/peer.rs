@@ -202,7 +202,7 @@ impl Peer {
     }
 
     /// A member that is known only by a heartbeat that it has sent.
-    pub(super) fn overheard(listing: Listing, heartbeat: Heartbeat, up_until: Micros) -> Self {
+    pub(super) fn from_heartbeat(listing: Listing, heartbeat: Heartbeat, up_until: Micros) -> Self {
         Self {
             last: Some(heartbeat),
             up_until,
@@ -538,7 +538,7 @@ pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8])
     let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
     rollback::check(ctx, text);
     let Some(election) = ctx.server.replication.election.as_deref_mut() else {
-        super::startup::overhear(ctx, heartbeat);
+        super::startup::record_heartbeat(ctx, heartbeat);
 
         let is_in_cluster = ctx.server.cluster.is_some();
         let is_starting = is_in_cluster && ctx.server.replication.is_linearizable();

@@ -20,27 +20,27 @@ pub(super) fn can_change(server: &ServerState) -> bool {
 }
 
 /// Takes the role that the election gives this server, unless it has that role or cannot change it now.
-pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
+pub(super) fn apply_result(election: &mut Election, server: &mut ServerState) {
     let Some(elected) = election.elected().map(Status::id) else {
         note_search(election, server);
         return;
     };
-    let is_new = election.obeyed != Some(elected);
+    let is_new = election.accepted_primary != Some(elected);
 
-    let has_obeyed = if elected == election.own.status.id() {
+    let has_role = if elected == election.own.status.id() {
         lead(server, is_new)
     } else {
         let peer = election.peer(elected);
         peer.is_some_and(|peer| follow(server, peer.address(), is_new))
     };
-    if has_obeyed {
-        election.obeyed = Some(elected);
+    if has_role {
+        election.accepted_primary = Some(elected);
     }
 }
 
 /// Notes that no member is elected.
 pub(super) fn note_search(election: &mut Election, server: &mut ServerState) {
-    if election.obeyed.take().is_some() {
+    if election.accepted_primary.take().is_some() {
         let line = "This server has no primary: it is looking for a majority to elect one";
         server.host.log(log_event::QUORUM_CHANGED, line);
     }

@@ -20,7 +20,7 @@ const PATIENCE: Micros = Micros::from_secs(1);
 const TIMEOUTS_PER_HEARTBEAT: u64 = 4;
 
 /// Notes a heartbeat that has arrived before the election has begun.
-pub(super) fn overhear(ctx: &mut ServerCtx<'_>, heartbeat: Heartbeat) {
+pub(super) fn record_heartbeat(ctx: &mut ServerCtx<'_>, heartbeat: Heartbeat) {
     let mut listed = ctx.config.replication.quorum_members.0.iter();
     let sender = listed.find(|address| Some(address.to_string()) == heartbeat.entry);
     let Some(address) = sender.cloned() else {
@@ -35,7 +35,7 @@ pub(super) fn overhear(ctx: &mut ServerCtx<'_>, heartbeat: Heartbeat) {
         address,
         node: None,
     };
-    members.push(Peer::overheard(listing, heartbeat, up_until));
+    members.push(Peer::from_heartbeat(listing, heartbeat, up_until));
     discovery::announce_primary(ctx);
 }
 

@@ -155,7 +155,7 @@ impl Election {
         server: &mut ServerState,
     ) {
         let elected = self.elected().map(Status::id);
-        let is_following = self.obeyed == elected && server.replication.is_replica();
+        let is_following = self.accepted_primary == elected && server.replication.is_replica();
         if is_following || elected.is_none_or(|id| id == self.own.status.id()) {
             return;
         }
