@@ -1,5 +1,7 @@
 import ch.qos.logback.classic.LoggerContext;
 import io.lettuce.core.ClientOptions;
+import io.lettuce.core.ClientOptions.DisconnectedBehavior;
+import java.time.Duration;
 import org.slf4j.LoggerFactory;
 import org.springframework.data.redis.connection.RedisSentinelConfiguration;
 import org.springframework.data.redis.connection.ReturnType;
@@ -18,7 +20,9 @@ class LettuceRequests extends Requests {
 
         var settings = LettuceClientConfiguration.builder();
         if (once) {
-            settings.clientOptions(ClientOptions.builder().autoReconnect(false).build());
+            // The options of the guide for clients. The timeout is longer, so that a late reply still arrives.
+            var options = ClientOptions.builder().autoReconnect(false).disconnectedBehavior(DisconnectedBehavior.ACCEPT_COMMANDS);
+            settings.clientOptions(options.build()).commandTimeout(Duration.ofSeconds(15));
         }
 
         factory = new LettuceConnectionFactory(members, settings.build());
