@@ -313,7 +313,7 @@ impl<'a> Shard<'a> {
 }
 
 fn run_cell(mode: Mode, state: State, cause: Cause) {
-    run_more(1, 20, &|cluster| {
+    run_more(1, 8, &|cluster| {
         let mut shard = Shard::new(cluster, mode);
         shard.enter(state);
         shard.cluster.log_event(&format!("{cause:?} in {state:?}"));

@@ -92,7 +92,7 @@ impl Replication {
 
     /// Whether `report` may start or decide a campaign. With `quorum-members`, its sender must have answered at a listed
     /// address. A server that was taken off the list votes until it is replaced, but only if there is nothing to copy from it.
-    pub(super) fn heeds(&self, report: &Report, config: &Config) -> bool {
+    pub(super) fn counts_report(&self, report: &Report, config: &Config) -> bool {
         let is_leaving = self.marker().is_some_and(|marker| {
             marker.members.contains(report.id) && report.position() <= Some(marker.position)
         });

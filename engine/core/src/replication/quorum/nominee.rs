@@ -115,7 +115,11 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     let rows = server.replication.replicas.in_handshake();
     let mut rows: Vec<_> = rows.filter_map(|row| Some((row, row.ballot?))).collect();
     rows.retain(|(_, ballot)| ballot.received_at >= oldest && ballot.is_identified);
-    rows.retain(|(_, ballot)| server.replication.heeds(&ballot.report, &server.config));
+    rows.retain(|(_, ballot)| {
+        server
+            .replication
+            .counts_report(&ballot.report, &server.config)
+    });
     if let Some(bus) = &server.cluster {
         // A replica may follow this node from the time when it was in another shard. Its keys belong to other slots.
         rows.retain(|(_, ballot)| !ballot.node.is_some_and(|id| bus.is_in_other_shard(id)));

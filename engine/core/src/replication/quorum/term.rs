@@ -580,7 +580,7 @@ pub(super) fn lead(server: &mut ServerState) {
     // Outbid: a replica cannot follow this primary unless that begins a higher epoch.
     let is_outbid = |ballot: Ballot| {
         quorum.voter.is_outbid_by(&ballot.report)
-            && replication.heeds(&ballot.report, &server.config)
+            && replication.counts_report(&ballot.report, &server.config)
     };
     let is_outbid = replication
         .replicas
