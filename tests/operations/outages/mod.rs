@@ -37,9 +37,18 @@ struct Outcome {
     logs: String,
 }
 
-/// Runs the script of a seed. The error says what went wrong, and shows the script and the logs of the deployment.
+#[test]
+fn a_replica_that_restarts_from_an_empty_snapshot_is_not_promoted() -> Result<()> {
+    compare_script(&Script::with_empty_snapshot())
+}
+
+/// Runs the script of a seed.
 pub(crate) fn compare(seed: u64) -> Result<()> {
-    let script = &Script::generate(seed);
+    compare_script(&Script::generate(seed))
+}
+
+/// The error says what went wrong, and shows the script and the logs of the deployment.
+fn compare_script(script: &Script) -> Result<()> {
     let [of_redis, of_dovetail, of_mix] = thread::scope(|scope| {
         [Kind::Redis, Kind::Dovetail, Kind::Mixed]
             .map(|kind| scope.spawn(move || run(script, kind)))

@@ -93,6 +93,32 @@ impl Script {
         generator.script
     }
 
+    /// A replica syncs while the primary is empty, and restarts from that snapshot. Few seeds would lead to this.
+    pub(super) fn with_empty_snapshot() -> Self {
+        let replica = Name(1);
+        let start = |server| Step::Start {
+            server,
+            in_mix: Program::Redis,
+        };
+        Self {
+            mode: Mode::Sentinel,
+            watcher_in_mix: Program::Dovetail,
+            servers: vec![Persistence::Aof, Persistence::Snapshots],
+            steps: vec![
+                start(FIRST_PRIMARY),
+                Step::Watch,
+                start(replica),
+                Step::Replicate,
+                Step::Write(0..KEYS_PER_WRITE),
+                Step::Crash(vec![FIRST_PRIMARY, replica]),
+                start(replica),
+                Step::Detect,
+                start(FIRST_PRIMARY),
+                Step::Write(KEYS_PER_WRITE..2 * KEYS_PER_WRITE),
+            ],
+        }
+    }
+
     fn names(&self) -> impl Iterator<Item = Name> + use<> {
         (0..self.servers.len()).map(Name)
     }

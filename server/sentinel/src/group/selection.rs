@@ -65,12 +65,13 @@ impl Group {
     fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
         let info = &replica.node.server_info;
         let own_info = &self.primary.server_info;
-        // A shared replication id proves a copy: a replica adopts its primary's id when its first full resync ends.
+        // A replica adopts its primary's replication id when its first full resync ends. The id also survives a restart
+        // from an empty snapshot, so it proves a copy only together with data.
         let is_shared = |id: &String| {
             let is_id = id.bytes().any(|digit| digit != b'0');
             is_id && own_info.replication_ids.contains(id)
         };
-        if info.replication_ids.iter().any(is_shared) {
+        if info.has_data && info.replication_ids.iter().any(is_shared) {
             return true;
         }
         let has_other_data = info.is_primary_link_up && !follows;
@@ -286,10 +287,12 @@ mod tests {
             !group.has_copy_on(&replica, true),
             "the data of another server"
         );
+        info(&mut replica, ["now", &none], true);
+        assert!(group.has_copy_on(&replica, true));
         info(&mut replica, ["now", &none], false);
         assert!(
-            group.has_copy_on(&replica, true),
-            "a copy of an empty primary"
+            !group.has_copy_on(&replica, true),
+            "it has restarted from an empty snapshot"
         );
 
         // The sentinel has seen it in sync. Then the primary has restarted, and has a new id.
