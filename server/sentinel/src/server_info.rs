@@ -40,8 +40,8 @@ pub(crate) struct ServerInfo {
     /// The primary of a replica.
     pub(crate) primary_address: Option<Address>,
     pub(crate) is_primary_link_up: bool,
-    /// For how long a replica has been disconnected from its primary.
-    pub(crate) primary_link_down_for: Option<Micros>,
+    /// For how many seconds a replica has been disconnected from its primary. -1 if it has not synced since its start.
+    pub(crate) primary_link_down_secs: Option<i64>,
     /// Whether the server may hold data: it has keys, or it has synced with a primary since its start. The offset proves
     /// nothing, because Redis and Valkey report 1 for a replica that has started empty.
     pub(crate) has_data: bool,
@@ -66,7 +66,7 @@ impl Default for ServerInfo {
             replicas: Vec::new(),
             primary_address: None,
             is_primary_link_up: false,
-            primary_link_down_for: None,
+            primary_link_down_secs: None,
             has_data: false,
             priority: DEFAULT_PRIORITY,
             replication_ids: Default::default(),
@@ -97,10 +97,9 @@ impl ServerInfo {
                 "master_port" => port = value,
                 "master_link_status" => info.is_primary_link_up = value == "up",
                 "master_link_down_since_seconds" => {
-                    // -1 means that the link has never been up.
                     let secs = value.parse::<i64>().unwrap_or(0);
                     info.has_data |= secs >= 0;
-                    info.primary_link_down_for = Some(Micros::from_secs(secs.unsigned_abs()));
+                    info.primary_link_down_secs = Some(secs);
                 }
                 "slave_priority" => info.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
                 "slave_repl_offset" => info.offset = value.parse().unwrap_or(0),
@@ -116,6 +115,13 @@ impl ServerInfo {
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
         info
+    }
+
+    /// For how long a replica is known to be disconnected. One that has not synced since its start cannot tell the age of
+    /// its data. As in Redis, it is never too stale for a promotion, because it may be the only server left.
+    pub(crate) fn primary_link_down_for(&self) -> Micros {
+        let secs = self.primary_link_down_secs.unwrap_or(0);
+        Micros::from_secs(u64::try_from(secs).unwrap_or(0))
     }
 }
 
@@ -163,14 +169,12 @@ mod tests {
              master_link_down_since_seconds:-1\r\nslave_priority:0\r\nslave_repl_offset:99\r\n\
              replica_announced:0\r\n",
         );
+        assert_eq!(server_info.primary_link_down_secs, Some(-1));
+        assert_eq!(server_info.primary_link_down_for(), Micros(0));
         let primary_address = server_info
             .primary_address
             .map(|address| address.to_string());
         assert_eq!(primary_address.as_deref(), Some("db.example 7"));
-        assert_eq!(
-            server_info.primary_link_down_for,
-            Some(Micros::from_secs(1))
-        );
         assert_eq!((server_info.priority, server_info.offset), (0, 99));
         assert_eq!(
             (server_info.is_announced, server_info.is_linearizable),

@@ -1,7 +1,7 @@
 //! Servers with sentinels and clients that ask the sentinels for the primary, under all kinds of faults.
 
 use super::group::{SOON, replication_state};
-use super::monitored_group::MonitoredGroup;
+use super::monitored_group::{MonitoredGroup, NAME};
 use super::replicas::draw_lines;
 use super::run_more;
 use dovetail_base::Micros;
@@ -175,6 +175,31 @@ fn a_replica_that_has_restarted_empty_is_not_promoted() {
             assert_eq!(order, Some(Value::bulk("paid")));
         }
         Ok(())
+    });
+}
+
+#[test]
+fn a_replica_that_has_restarted_with_keys_is_promoted_however_old_they_are() {
+    run_more(2, 20, &|cluster| {
+        let lines = [&SOON[..], &["appendonly yes", "appendfsync always"]].concat();
+        let monitored = MonitoredGroup::without_clients(cluster, 2, &lines);
+        let [primary, replica] = [0, 1].map(|index| monitored.group.servers[index]);
+        cluster.ask(primary, &["SET", "order", "paid"]);
+        cluster.run_for(SECOND);
+
+        cluster.kill(replica, CrashKind::Process);
+        cluster.partition(&[primary], &[replica], Traffic::Held);
+        cluster.start(replica);
+        // A replica that had not restarted would be too stale after 10 seconds.
+        cluster.run_for(SECOND.times(30));
+        let listed = cluster.ask(monitored.sentinels[0], &["SENTINEL", "REPLICAS", NAME]);
+        let listed = listed.expect("a reply");
+        let down_time = ["master-link-down-time", "-1000"].map(Value::bulk);
+        let mut fields = listed.elements()[0].elements().chunks(2);
+        assert!(fields.any(|field| field == down_time), "{listed}");
+
+        cluster.kill(primary, CrashKind::Process);
+        monitored.await_primary(cluster, SECOND.times(60), &|server| server == replica)
     });
 }
 

@@ -187,10 +187,10 @@ pub(super) fn replica<'w>(
     );
     fields.add_health(node, node.sdown_since, None, watched);
     fields.add_role(node);
-    let down_for = info.primary_link_down_for.unwrap_or_default();
+    let down_secs = info.primary_link_down_secs.unwrap_or(0);
     let is_linked = info.role == Some(Role::Replica) && info.is_primary_link_up;
     let follows = info.primary_address.as_ref();
-    fields.add("master-link-down-time", down_for.as_millis());
+    fields.add("master-link-down-time", down_secs.saturating_mul(1000));
     fields.add("master-link-status", if is_linked { "ok" } else { "err" });
     fields.add(
         "master-host",

@@ -278,7 +278,7 @@ impl Group {
         state: &SentinelState,
     ) -> Periods {
         let usual = state.timers.info_period;
-        let is_cut_off = self.node(server).server_info.primary_link_down_for;
+        let is_cut_off = self.node(server).server_info.primary_link_down_secs;
         let info = if server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
             usual.min(Micros::from_secs(1))
         } else {

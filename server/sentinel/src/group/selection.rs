@@ -2,6 +2,7 @@
 
 use super::{Group, Replica};
 use crate::ids::ReplicaId;
+use crate::server_info::ServerInfo;
 use crate::state::SentinelState;
 use crate::timers::Timers;
 use dovetail_base::Micros;
@@ -110,8 +111,8 @@ impl ReplicaSelector<'_> {
             .replicas
             .values()
             .map(|replica| &replica.node.server_info);
-        let last = reports.max_by_key(|info| (info.offset, info.primary_link_down_for));
-        let apart = last.and_then(|info| info.primary_link_down_for);
+        let last = reports.max_by_key(|info| (info.offset, info.primary_link_down_secs));
+        let apart = last.map(ServerInfo::primary_link_down_for);
         Some(seen.max(apart.unwrap_or_default()))
     }
 
@@ -135,7 +136,7 @@ impl ReplicaSelector<'_> {
         let was_connected = if self.is_primary_serving {
             info.is_primary_link_up
         } else {
-            info.primary_link_down_for.unwrap_or_default() <= link_down_max
+            info.primary_link_down_for() <= link_down_max
         };
 
         node.is_up()
@@ -166,7 +167,6 @@ mod tests {
     use crate::address::Address;
     use crate::config::{PrimaryConfig, Settings};
     use crate::ids::{PrimaryId, ServerId};
-    use crate::server_info::ServerInfo;
 
     const NOW: Micros = Micros::from_secs(1_000);
 
@@ -238,9 +238,9 @@ mod tests {
     fn replicas_with_priority_0_or_stale_data_are_not_selected() {
         assert_eq!(chosen(&group(&[server_info(0, 9, "a")])), None);
         let mut apart = server_info(1, 9, "a");
-        apart.primary_link_down_for = Some(Micros::from_secs(301));
+        apart.primary_link_down_secs = Some(301);
         assert_eq!(chosen(&group(&[apart.clone()])), Some(2));
-        apart.primary_link_down_for = Some(Micros::from_secs(302));
+        apart.primary_link_down_secs = Some(302);
         assert_eq!(chosen(&group(&[apart.clone()])), None);
         let mut long_gone = group(&[apart]);
         long_gone.primary.last_valid_reply_at = Micros::from_secs(998);
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn while_the_primary_serves_only_connected_replicas_are_selected() {
         let mut apart = server_info(1, 9, "a");
-        apart.primary_link_down_for = Some(Micros::from_secs(1));
+        apart.primary_link_down_secs = Some(1);
         let mut connected = server_info(100, 9, "b");
         connected.is_primary_link_up = true;
         let group = group(&[apart, connected]);
@@ -315,14 +315,14 @@ mod tests {
 
     #[test]
     fn sentinels_that_started_after_the_primary_failed_select_a_replica() {
-        let hour = |extra: u64| Some(Micros::from_secs(3_600 + extra));
+        let hour = |extra: i64| Some(3_600 + extra);
         let mut early = server_info(1, 8, "a");
-        early.primary_link_down_for = hour(1_000);
+        early.primary_link_down_secs = hour(1_000);
         let mut last = server_info(100, 9, "b");
-        last.primary_link_down_for = hour(0);
+        last.primary_link_down_secs = hour(0);
         // It restarted after the primary had failed, so it has never been connected.
         let mut restarted = server_info(100, 5, "c");
-        restarted.primary_link_down_for = Some(Micros::from_secs(1));
+        restarted.primary_link_down_secs = Some(-1);
         let mut group = group(&[early, last, restarted]);
         assert_eq!(chosen(&group), Some(4));
         group.primary.info_received_at = None;
