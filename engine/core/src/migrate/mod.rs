@@ -5,6 +5,7 @@
 //! value is in memory twice; such a value is serialized in parts, one in each iteration. At the end the accepted
 //! keys are removed, in one transaction for the AOF. The connection stays open for the next migration; see
 //! `outbound::idle`.
+//! A command cannot borrow the whole server, so it leaves its request in `server.migrate`, and the engine's `migrator` runs it.
 //! Invariant: during a migration nothing else changes the dataset: writing commands wait, and expired keys
 //! are kept.
 
@@ -281,7 +282,7 @@ impl Migrating {
     }
 }
 
-/// Runs MIGRATE over several iterations. The command only hands it a `Migration`, because a handler cannot borrow the whole server.
+/// Runs MIGRATE over several iterations. The command only hands it a [`RequestedMigration`].
 #[derive(Debug, Default)]
 pub(crate) struct Migrator {
     running: Option<Box<Migrating>>,

@@ -45,7 +45,7 @@ pub(crate) struct Migration {
     pub(super) timeout: Micros,
 }
 
-/// The state that the handler of MIGRATE and the `Migrator` pass to each other.
+/// The state that the handler of MIGRATE and the `Migrator` pass to each other. Commands reach only this part.
 #[derive(Debug, Default)]
 pub(crate) struct RequestedMigration {
     /// The MIGRATE that a client has sent in this iteration. It begins at the end of the iteration.
