@@ -5,6 +5,7 @@ use super::monitored_group::MonitoredGroup;
 use super::slot_servers::SlotServers;
 use super::{Writers, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
@@ -120,6 +121,60 @@ fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_with_old_dat
         }
         ensure_kept(&group.settle(cluster)?, &allowed)
     });
+}
+
+/// Writes three keys, and crashes the primary, and then the replica in the middle of the recovery. `saves` says after how many
+/// keys each of them saves a snapshot. Returns the number of keys with which both continue.
+fn crash_replica_in_recovery(saves: [Option<usize>; 2], has_aof: bool) -> Option<Value> {
+    let cluster = &mut Cluster::new(1);
+    let aof: &[&str] = if has_aof { &["appendonly yes"] } else { &[] };
+    let lines = [&SOON[..], &RECOVERS, &["save 3600 1"], aof].concat();
+    let group = Group::new(cluster, 2, Topology::Star, &lines);
+    let [primary, replica] = [0, 1].map(|at| group.servers[at]);
+    cluster.run_for(SECOND.times(10));
+    for count in 1..=3 {
+        cluster.ask(primary, &["SET", &count.to_string(), "v"]);
+        cluster.run_for(SECOND.times(2));
+        for (server, save) in group.servers.iter().zip(saves) {
+            if save == Some(count) {
+                cluster.ask(*server, &["SAVE"]);
+            }
+        }
+    }
+
+    // Until the replica restarts, this password keeps the primary from copying.
+    cluster.ask(replica, &["CONFIG", "SET", "requirepass", "unknown"]);
+    cluster.kill(primary, CrashKind::Process);
+    if saves[0].is_none() {
+        ServerProgram::wipe(&group.disks[0]);
+    }
+    cluster.start(primary);
+    let is_copying = &mut |cluster: &mut Cluster| !replication_state(cluster, primary).is_primary;
+    assert!(cluster.run_until(SECOND.times(10), Micros::from_millis(100), is_copying));
+    cluster.kill(replica, CrashKind::Process);
+    cluster.start(replica);
+
+    let is_over = cluster.run_until(SECOND.times(30), SECOND, &mut |cluster| {
+        replication_state(cluster, primary).is_primary && replication_state(cluster, replica).is_up
+    });
+    assert!(is_over, "{}", cluster.event_log());
+    let keys = cluster.ask(primary, &["DBSIZE"]);
+    assert_eq!(cluster.ask(replica, &["DBSIZE"]), keys);
+    keys
+}
+
+#[test]
+fn a_recovery_continues_after_a_restart_of_the_replica() {
+    let keys = crash_replica_in_recovery([None, None], true);
+    assert_eq!(keys, Some(Value::Integer(3)));
+}
+
+#[test]
+fn the_newer_snapshot_wins_if_the_replica_restarts_with_less_than_it_has_offered() {
+    for saves in [[None, Some(2)], [Some(1), Some(2)], [Some(2), Some(1)]] {
+        let keys = crash_replica_in_recovery(saves, false);
+        assert_eq!(keys, Some(Value::Integer(2)), "{saves:?}");
+    }
 }
 
 #[test]

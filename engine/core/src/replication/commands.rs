@@ -6,7 +6,7 @@ use super::primary::replicas::{Replica, SnapshotParts, Stage};
 use super::primary::{failover, restart};
 use super::quorum;
 use super::replica::handshake::COMPLETE;
-use super::replica::lost_data::confirms_writes;
+use super::replica::lost_data::{confirms_writes, may_give_data_back};
 use super::replica::primary_state::{PrimaryConn, Upstream};
 use super::roles::{self, Relation, Target};
 use super::stream::history::ReplicationId;
@@ -165,11 +165,10 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Handles a REPLICAOF that names the current `primary`. Fails if this replica refuses to follow it, and
 /// `keeps_data` until an operator decides.
 fn retry_same_primary(primary: &mut Upstream, keeps_data: bool, now: Micros) -> Outcome {
-    if keeps_data && let Some(refusal) = &primary.refusal {
+    if keeps_data && let Some(reason) = &primary.refusal {
         return Err(CmdError::text(format!(
-            "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
-             send REPLICAOF NO ONE first",
-            refusal.reason
+            "ERR The master has lost data: {reason}. This replica keeps its own. To follow the master in spite of that, \
+             send REPLICAOF NO ONE first"
         )));
     }
     if let PrimaryConn::Down(next_attempt) = &mut primary.conn {
@@ -515,14 +514,13 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     if let Some(primary) = ctx.server.replication.primary()
         && !primary.is_online()
     {
-        // Behind a load balancer or a port mapping, the primary calls from another address than this replica knows.
-        let is_own_primary = wants_data_back || primary.is_served_by(&peer, port);
         // There are two exceptions. This server's own primary may get back data that it has lost,
         // and a nominee (a primary that awaits its majority) may copy this server's data.
-        let is_recovering = is_own_primary && primary.needs_data();
+        let is_recovering = wants_data_back && may_give_data_back(ctx.server.replication);
         let is_nominee = ballot.is_some_and(|ballot| ballot.is_of_nominee());
         if !is_recovering && !is_nominee {
-            return refuse(if is_own_primary {
+            // Behind a load balancer or a port mapping, the primary calls from another address than this replica knows.
+            return refuse(if wants_data_back || primary.is_served_by(&peer, port) {
                 PRIMARY_IS_CALLER
             } else {
                 PRIMARY_IS_DISCONNECTED

@@ -199,8 +199,8 @@ fn primary_fields(view: &View<'_, '_>, primary: &Upstream, out: &mut InfoFields)
         let secs = lost_at.map_or(-1, |at| now.minus(at).as_secs().cast_signed());
         out.put("master_link_down_since_seconds", secs);
     }
-    if let Some(refusal) = &primary.refusal {
-        out.put("master_lost_data", &refusal.reason);
+    if let Some(reason) = &primary.refusal {
+        out.put("master_lost_data", reason);
     }
     if let Some(reason) = &primary.stop_reason {
         out.put("replica_stop_reason", reason);

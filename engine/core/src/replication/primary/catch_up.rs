@@ -5,12 +5,15 @@
 
 use super::restart::replacement_wait;
 use crate::replication::Replication;
+use crate::replication::replica::disconnect::PrimaryLost;
+use crate::replication::replica::lost_data::confirms_writes;
 use crate::replication::replica::primary_state::{PrimaryConn, Upstream};
 use crate::replication::roles::{self, Purpose, Target};
 use crate::replication::stream::history::ReplicationId;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_cluster::NodeId;
+use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::Position;
 use dovetail_seam::log_event;
 
@@ -52,6 +55,32 @@ impl Replication {
     pub(crate) fn is_copying_as_nominee(&self) -> bool {
         matches!(self.catch_up_goal(), Some(Goal::Position { .. }))
     }
+}
+
+/// Lowers the goal of a recovery if the replica has restarted, and has less than it has offered.
+///
+/// # Errors
+/// If a copy of that replica could be older than the data of this server, or lack confirmed writes.
+pub(in crate::replication) fn lower_goal(server: &mut ServerState) -> Result<(), PrimaryLost> {
+    let (own_id, own_offset) = (server.replication.id(), server.replication.backlog.end());
+    let is_empty = server.keyspace.iter().all(Db::is_empty);
+    let needs_all = confirms_writes(&server.replication);
+    if let Some(source) = server.replication.primary_mut()
+        && let Purpose::CatchUp(Goal::LostData { id, offset }) = source.purpose
+        && let Some(report) = source.handshake().and_then(|it| it.report.as_ref())
+        // After a failover, this server follows instead.
+        && !(source.is_log() || report.is_primary || report.fork_from(id).is_some())
+        && !report.has_reached(id, offset)
+    {
+        if needs_all || !(is_empty || report.has_reached(own_id, own_offset)) {
+            return Err(PrimaryLost::new("The replica has lost the offered data"));
+        }
+        let (id, offset) = (report.history.id, report.offset);
+        source.purpose = Purpose::CatchUp(Goal::LostData { id, offset });
+        let line = "The replica has restarted, and may have less data than it has offered: copying what it has";
+        server.host.log(log_event::WRITES_MAY_BE_LOST, line);
+    }
+    Ok(())
 }
 
 /// Makes this server the primary again once it has caught up, or cannot.

@@ -17,7 +17,6 @@ use crate::dispatch::flush_propagation;
 use crate::memory::snapshot_bytes;
 use crate::persistence::{FinishedSave, ReplicaSnapshot, report_fork, save_context, start_save};
 use crate::replication::Replication;
-use crate::replication::replica::primary_state::Upstream;
 use crate::replication::roles;
 use crate::replication::seeding::Seeder;
 use crate::replication::stream::history::ReplicationId;
@@ -374,10 +373,7 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
 
     // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
     // then.
-    let is_recovering = server
-        .replication
-        .primary()
-        .is_some_and(Upstream::needs_data);
+    let is_recovering = waiting.iter().any(|row| row.is_recovering);
     // Nor for a replica without which a linearizable shard may not serve.
     let replication = &server.replication;
     let is_serving = replication.is_confirmed_primary() && replication.released() > 0;

@@ -11,7 +11,7 @@
 
 use super::disconnect::PrimaryLost;
 use super::handshake::OfferReply;
-use super::primary_state::{PrimaryConn, SetAside, SyncRefusal, Upstream};
+use super::primary_state::{PrimaryConn, SetAside, Upstream};
 use crate::outbound::send_bytes;
 use crate::persistence::{begin_set_aside, continue_set_aside};
 use crate::replication::Replication;
@@ -49,15 +49,14 @@ pub(super) fn protect_data(
 
     let handshake = primary.and_then(|primary| primary.handshake());
     let offer_reply = handshake.and_then(|handshake| handshake.offer_reply);
-    let is_offer = may_offer(server, &loss);
-    if is_offer && offer_reply.is_none() {
-        refuse_sync(server, &loss.reason, is_offer);
+    if may_offer(server, &loss) && offer_reply.is_none() {
+        refuse_sync(server, &loss.reason);
         send_offer(server, ticket);
         return Ok(Protection::Offered);
     }
 
     if confirms_writes(&server.replication) {
-        refuse_sync(server, &loss.reason, is_offer);
+        refuse_sync(server, &loss.reason);
         return Err(keeps_data(server, &loss.reason));
     }
     if offer_reply == Some(OfferReply::Wait) {
@@ -147,6 +146,12 @@ pub(in crate::replication) fn confirms_writes(replication: &Replication) -> bool
     replication.would_wait_for_acks() || replication.has_confirming_link() || follows_log
 }
 
+/// Whether the primary may copy the data of this replica. That does not depend on an offer, which a restart would forget.
+pub(in crate::replication) fn may_give_data_back(replication: &Replication) -> bool {
+    let is_origin = |primary| replication.origin.is_from(primary);
+    confirms_writes(replication) || replication.primary().is_some_and(is_origin)
+}
+
 fn may_offer(server: &ServerState, loss: &DataLoss) -> bool {
     let Some(primary) = server.replication.primary() else {
         return false;
@@ -177,8 +182,7 @@ fn needs_copy(server: &ServerState) -> bool {
 
 /// Begins to set the data aside, unless that is under way. Returns why the connection ends meanwhile.
 fn set_data_aside(server: &mut ServerState, reason: &str) -> PrimaryLost {
-    let is_offer = false;
-    refuse_sync(server, reason, is_offer);
+    refuse_sync(server, reason);
 
     if let Some(primary) = server.replication.primary_mut()
         && primary.set_aside != SetAside::Running
@@ -225,10 +229,9 @@ fn stop_setting_aside(server: &mut ServerState) {
     }
 }
 
-fn refuse_sync(server: &mut ServerState, reason: &str, is_offer: bool) {
+fn refuse_sync(server: &mut ServerState, reason: &str) {
     if let Some(primary) = server.replication.primary_mut() {
-        let reason = reason.to_owned();
-        primary.refusal = Some(SyncRefusal { reason, is_offer });
+        primary.refusal = Some(reason.to_owned());
     }
 }
 

@@ -170,15 +170,6 @@ impl SyncFailures {
     }
 }
 
-/// Why a replica does not follow a primary that has lost data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SyncRefusal {
-    /// Which data the primary lacks.
-    pub(in crate::replication) reason: String,
-    /// Whether the primary may copy the data of this replica.
-    pub(in crate::replication) is_offer: bool,
-}
-
 /// How far a replica is with setting aside the data that its primary has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SetAside {
@@ -240,8 +231,8 @@ pub(crate) struct Upstream {
     pub(in crate::replication) ancestors: Ancestors,
     /// In a linearizable shard: the primary's previous replication ID, and the offset at which that has ended.
     pub(in crate::replication) fork: Option<(ReplicationId, u64)>,
-    /// Why this replica keeps its data and does not follow the primary.
-    pub(in crate::replication) refusal: Option<SyncRefusal>,
+    /// Which data the primary lacks, while this replica keeps its own and does not follow.
+    pub(in crate::replication) refusal: Option<String>,
     pub(in crate::replication) set_aside: SetAside,
     /// If the primary has not said what data it has, a snapshot with fewer keys than this shows that it has lost some.
     pub(in crate::replication) keys_min: u64,
@@ -399,14 +390,6 @@ impl Upstream {
     #[must_use]
     pub(crate) const fn is_refused(&self) -> bool {
         self.refusal.is_some()
-    }
-
-    /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
-    /// syncing.
-    #[must_use]
-    pub(in crate::replication) fn needs_data(&self) -> bool {
-        let refusal = self.refusal.as_ref();
-        refusal.is_some_and(|refusal| refusal.is_offer)
     }
 
     /// Asserts that the flags agree with the state of the connection.

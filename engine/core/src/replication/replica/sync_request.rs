@@ -7,6 +7,7 @@ use super::lost_data::{Protection, expect_keys, live_keys, protect_data};
 use super::primary_state::PrimaryConn;
 use super::rewind::rewind_to_primary;
 use crate::outbound::send_bytes;
+use crate::replication::primary::catch_up::lower_goal;
 use crate::replication::quorum::repair::planned_fork;
 use crate::replication::quorum::{
     SyncPermission, advance_vote, check_founder, leave_for_other_mode,
@@ -39,6 +40,8 @@ pub(in crate::replication) fn end_handshake(
             "The node at the address of MASTER is another one: this replica keeps its own data";
         return Err(PrimaryLost::new(line));
     }
+
+    lower_goal(server)?;
 
     // `dataset_summary` describes what a full resync would discard. In a linearizable shard, the
     // replica votes before it syncs.

@@ -13,6 +13,8 @@ pub struct ServerReport {
     pub is_primary: bool,
     /// The server's current and previous replication IDs.
     pub history: History,
+    /// Its replication offset.
+    pub offset: u64,
     /// The server's older replication IDs. Only Dovetail reports them.
     pub ancestors: Ancestors,
     /// When a primary of its data last dropped the damaged end of its AOF, in unix milliseconds. 0 if none has.
@@ -39,6 +41,11 @@ impl ServerReport {
         id != self.history.id && offset > own_start
     }
 
+    /// Whether the server is at `offset` of the stream `id`, or further.
+    pub(in crate::replication) fn has_reached(&self, id: ReplicationId, offset: u64) -> bool {
+        self.history.id == id && self.offset >= offset
+    }
+
     /// Parses the reply to INFO. `None` if it has no replication ID.
     #[must_use]
     pub fn read(info: &[u8]) -> Option<Self> {
@@ -50,6 +57,7 @@ impl ServerReport {
         let mut is_founder = false;
         let mut keys = 0;
         let mut id = None;
+        let mut offset = 0;
         let mut previous = None;
         let mut first_own = None;
         let mut ancestors = Ancestors::default();
@@ -70,6 +78,7 @@ impl ServerReport {
                 b"master_host" => is_primary |= value == NO_HOST.as_bytes(),
                 b"master_replid" => id = ReplicationId::parse(value),
                 b"master_replid2" => previous = ReplicationId::parse(value),
+                b"master_repl_offset" => offset = parse_u64(value).unwrap_or(0),
                 // -1 if there is no previous ID.
                 b"second_repl_offset" => first_own = parse_u64(value),
                 b"master_replid_ancestors" => ancestors = Ancestors::read(value),
@@ -100,6 +109,7 @@ impl ServerReport {
             run_id,
             is_primary,
             history,
+            offset,
             ancestors,
             tail_dropped_at,
             has_started_empty,
