@@ -73,6 +73,30 @@ fn a_primary_waits_for_a_replica_that_is_busy() {
 }
 
 #[test]
+fn a_recovery_ends_if_its_transfers_keep_breaking() {
+    let (mut rig, client) = recovering_rig(&[]);
+    // With a sentinel, the primary waits for longer than the longest pause between two attempts.
+    rig.run(client, &["CLIENT SETNAME sentinel-1-cmd"]);
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    rig.advance_ms(2000);
+
+    let mut attempts = 0;
+    while info(&mut rig, client, "role") == "slave" {
+        attempts += 1;
+        assert!(attempts < 20, "the recovery never ends");
+        let (source, asked) = greet(&mut rig);
+        assert!(asked.contains("PSYNC"), "{asked}");
+        rig.send(source, format!("+FULLRESYNC {HISTORY} 100\r\n").as_bytes());
+        rig.end_iteration();
+        rig.closed(source);
+        rig.end_iteration();
+        rig.advance_ms(8000);
+    }
+    assert!(attempts > 7, "Sentinel needs time to promote the replica");
+    assert_eq!(rig.run(client, &["SET k v"]), "+OK\r\n");
+}
+
+#[test]
 fn writes_wait_after_a_late_offer() {
     let (mut rig, client) = recovering_rig(&[]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");

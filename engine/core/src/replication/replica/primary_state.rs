@@ -103,6 +103,8 @@ const RETRY: Micros = Micros::from_secs(1);
 /// How often `RETRY` may double, for each [`FailureKind`].
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
+/// After this many failed resyncs, `last_busy` no longer advances. Otherwise broken transfers would prolong a recovery forever.
+const TOLERATED_FAILURES_MAX: u32 = 3;
 
 /// How long the first attempt to connect may take. The kernel would keep trying a dead route for minutes, whereas a load
 /// balancer gives a new attempt a new route. The time doubles whenever it runs out, so a slow link connects too.
@@ -605,7 +607,8 @@ impl Upstream {
             "the log would not say why the connection has ended"
         );
 
-        if self.is_syncing() || self.handshake().is_some_and(|it| it.is_primary_busy) {
+        let is_busy = self.is_syncing() || self.handshake().is_some_and(|it| it.is_primary_busy);
+        if is_busy && self.failures.count < TOLERATED_FAILURES_MAX {
             self.last_busy = self.last_heard;
         }
         self.connect_timeout = if self.is_connect_overdue(now) {
