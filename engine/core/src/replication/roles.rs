@@ -32,6 +32,7 @@ use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "each server has only one")]
 enum Role {
     Primary(Leading),
     Replica(Box<Upstream>),
