@@ -38,6 +38,7 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_replica_of_a_promoted_server_follows_it_after_both_have_restarted,
     a_former_primary_sets_its_data_aside_and_follows_its_successor,
+    a_replica_saves_nothing_while_its_primary_cannot_serve_a_sync,
     a_replica_under_quorum_keeps_its_data_until_an_operator_takes_its_advice,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence,
@@ -526,6 +527,24 @@ fn a_replica_under_quorum_keeps_its_data_until_an_operator_takes_its_advice(
     client.expect("REPLICAOF NO ONE", OK)?;
     client.expect(&follow, OK)?;
     await_replication(&replica)
+}
+
+fn a_replica_saves_nothing_while_its_primary_cannot_serve_a_sync(setup: &Setup) -> Result<()> {
+    let launch = with_save_points(setup);
+    let primary = without_disk(setup).start()?;
+    let mut replica = start_replica_with_keys(&launch, &primary)?;
+    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+
+    // After a failover, an outdated configuration can make two servers follow each other.
+    let outdated = following(&without_disk(setup), &replica);
+    let primary = restart_empty(&outdated, primary)?;
+    replica.wait_log("cannot serve a sync yet")?;
+    ensure!(copies(&replica)?.is_empty());
+
+    primary.client()?.expect("REPLICAOF NO ONE", OK)?;
+    ensure_same_data(&[&primary, &replica])?;
+    ensure!(copies(&replica)?.len() == 1);
+    Ok(())
 }
 
 fn the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence(

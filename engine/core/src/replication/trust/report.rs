@@ -11,6 +11,8 @@ pub struct ServerReport {
     pub run_id: Vec<u8>,
     /// Whether it is a primary.
     pub is_primary: bool,
+    /// Whether it is a replica without a connection to its own primary, and so serves no sync.
+    pub is_cut_off: bool,
     /// The server's current and previous replication IDs.
     pub history: History,
     /// Its replication offset.
@@ -51,6 +53,7 @@ impl ServerReport {
     pub fn read(info: &[u8]) -> Option<Self> {
         let mut run_id = Vec::new();
         let mut is_primary = false;
+        let mut is_link_down = false;
         let mut has_started_empty = false;
         let mut takes_data_back = false;
         let mut has_been_replica = false;
@@ -76,6 +79,7 @@ impl ServerReport {
                 b"role" => is_primary = value == b"master",
                 // A nominee tells its clients that it is a replica until a majority has confirmed it.
                 b"master_host" => is_primary |= value == NO_HOST.as_bytes(),
+                b"master_link_status" => is_link_down = value == b"down",
                 b"master_replid" => id = ReplicationId::parse(value),
                 b"master_replid2" => previous = ReplicationId::parse(value),
                 b"master_repl_offset" => offset = parse_u64(value).unwrap_or(0),
@@ -108,6 +112,7 @@ impl ServerReport {
         Some(Self {
             run_id,
             is_primary,
+            is_cut_off: is_link_down && !is_primary,
             history,
             offset,
             ancestors,
