@@ -88,6 +88,7 @@ pub(crate) fn keeps_aof(backend: &PersistenceEntry) -> bool {
         timestamps: false,
         checksums: false,
         keeps_replaced_files: false,
+        drops_torn_tail: true,
         waiting_bytes_max: 256 << 20,
         snapshot_sync_bytes: None,
         base_sync_bytes: None,

@@ -537,6 +537,12 @@ pub fn with_stopped_child(server: &Server, run: impl FnOnce() -> Result<()>) -> 
     result
 }
 
+/// Keeps every disk from preallocating space, for a test that measures, compares or appends to the files of a running or killed server.
+#[must_use]
+pub fn with_plain_files(launch: Launch) -> Launch {
+    launch.option("appendfsync", "everysec")
+}
+
 /// The folder of the append-only log in a server's folder.
 #[must_use]
 pub fn aof_folder(dir: &Path) -> PathBuf {
@@ -551,6 +557,7 @@ pub fn manifest(dir: &Path) -> Result<Vec<(String, u64, String)>> {
     let path = aof_folder(dir).join("appendonly.aof.manifest");
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     text.lines()
+        .filter(|line| !line.starts_with("#DT:footer "))
         .map(|line| {
             let words: Vec<&str> = line.split(' ').collect();
             ensure!(words.len() >= 6 && words[0] == "file", "{line:?}");

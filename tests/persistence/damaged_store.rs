@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::write_ballast;
 use dovetail_tests::durable::{
     Contents, aof_folder, contents, ensure_same, last_increment, refused, start_in_dir,
+    with_plain_files,
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::run_any;
@@ -104,7 +105,7 @@ fn remove_named(contents: &mut Contents, report: &str) -> Result<usize> {
 }
 
 fn a_repair_loses_only_the_damaged_value_and_page(setup: &Setup) -> Result<()> {
-    let server = start_with_list(&all_readable(with_checkpoints(setup)))?;
+    let server = start_with_list(&with_plain_files(all_readable(with_checkpoints(setup))))?;
     let aof = aof_folder(server.dir());
     check(&[], &aof, false, &["stop it first"])?;
     let mut expected = contents(&mut server.client()?)?;

@@ -10,7 +10,7 @@ use dovetail_tests::durable::{
     aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
     start_in_dir, stop,
 };
-use dovetail_tests::process::TempDir;
+use dovetail_tests::process::{TempDir, has_other_disk};
 use dovetail_tests::programs::write_script;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, Setup, one_poller, until};
@@ -62,15 +62,35 @@ fn limit_files(server: &Server, bytes: Option<u64>) -> Result<()> {
 }
 
 /// A small file system. It is unmounted when this value is dropped.
-struct Mount(TempDir);
+pub(crate) struct Mount(TempDir);
 
 impl Mount {
-    /// Mounts a file system of `bytes`; `None` if this process may not mount.
+    /// Mounts a file system of `bytes` in memory; `None` if this process may not mount.
     fn new(bytes: u64) -> Result<Option<Self>> {
         let dir = TempDir::new()?;
         let size = format!("size={bytes}");
         let done = mount(&["-t", "tmpfs", "-o", &size, "none"], dir.path());
         Ok(done.then(|| Self(dir)))
+    }
+
+    /// Mounts an ext4 on a device of `bytes`; `None` if this process cannot create or mount one.
+    pub(crate) fn ext4(bytes: u64) -> Result<Option<Self>> {
+        let dir = TempDir::new()?;
+        let image = dir.path().join("image");
+        fs::File::create(&image)?.set_len(bytes)?;
+
+        let mut mkfs = Command::new("mkfs.ext4");
+        let formatted = mkfs
+            .args(["-q", "-b", "4096", "-m", "0"])
+            .arg(&image)
+            .output();
+        let done = formatted.is_ok_and(|output| output.status.success())
+            && mount(&["-o", "loop", &image.to_string_lossy()], dir.path());
+        Ok(done.then(|| Self(dir)))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
     }
 
     fn grow(&self, bytes: u64) -> Result<()> {
@@ -106,8 +126,11 @@ enum Shortage {
 }
 
 impl Shortage {
-    /// A small file system if this process may mount one, and otherwise a file size limit.
+    /// A small file system if this process may mount one, and otherwise a file size limit. Not every disk starts on a tmpfs.
     fn of_disk() -> Result<Self> {
+        if has_other_disk() {
+            return Self::of_files();
+        }
         Mount::new(256 * 1024)?.map_or_else(Self::of_files, |mount| Ok(Self::Disk(mount)))
     }
 

@@ -424,6 +424,9 @@ kill_tests!(
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn no_write_is_lost_with_the_direct_disk() -> Result<(), ShortError> {
+    if !crate::direct_disk::is_available()? {
+        return Ok(());
+    }
     let mut test = KillTest::log("always", "yes")?
         .option("disk", "direct")
         .option("backend-parameters", "direct.ahead-kb=8");

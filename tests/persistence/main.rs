@@ -10,6 +10,7 @@ mod compatibility;
 mod corrupt;
 mod damaged_store;
 mod descriptors;
+mod direct_disk;
 mod disk_errors;
 mod erasure;
 mod formats;

@@ -3,7 +3,7 @@
 use crate::persistence::JobSave;
 use dovetail_base::Micros;
 use dovetail_seam::disk::{
-    Access, Disk, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+    Access, Claim, Disk, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
 };
 use dovetail_seam::persistence::{Save, SharedDisk};
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -12,7 +12,7 @@ use std::fmt;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The calls of a [`Disk`] on open files. Each has the contract of its namesake there, and by default goes to the disk `below`.
+/// The calls of a [`Disk`] that concern open files. Each has the contract of its namesake there, and by default goes to the disk `below`.
 ///
 /// This layer turns each `fdatasync` into an `fsync`:
 ///
@@ -105,6 +105,16 @@ pub trait Layer: fmt::Debug + Send + 'static {
         below.defer_writes(file, is_allowed)
     }
 
+    /// See [`Disk::allow_footers`].
+    fn allow_footers(&mut self, below: &mut dyn Disk, known_key: Option<u64>) -> Option<u64> {
+        below.allow_footers(known_key)
+    }
+
+    /// See [`Disk::claim_folder`].
+    fn claim_folder(&mut self, below: &mut dyn Disk, path: &Path, claim: Claim) -> DiskResult<()> {
+        below.claim_folder(path, claim)
+    }
+
     /// See [`Disk::buffer_memory`].
     fn buffer_memory(&self, below: &dyn Disk) -> usize {
         below.buffer_memory()
@@ -173,6 +183,14 @@ impl<L: Layer> Disk for Layered<L> {
         self.layer.defer_writes(&mut *self.below, file, is_allowed)
     }
 
+    fn allow_footers(&mut self, known_key: Option<u64>) -> Option<u64> {
+        self.layer.allow_footers(&mut *self.below, known_key)
+    }
+
+    fn claim_folder(&mut self, path: &Path, claim: Claim) -> DiskResult<()> {
+        self.layer.claim_folder(&mut *self.below, path, claim)
+    }
+
     fn buffer_memory(&self) -> usize {
         self.layer.buffer_memory(&*self.below)
     }
@@ -202,6 +220,10 @@ impl<L: Layer> Disk for Layered<L> {
 
     fn write_back(&mut self, file: FileId) -> DiskResult<()> {
         self.below.write_back(file)
+    }
+
+    fn rewrite_lost_bytes(&mut self, path: &Path, from: u64) -> DiskResult<()> {
+        self.below.rewrite_lost_bytes(path, from)
     }
 
     fn start_job(&mut self, job: DiskJob) {

@@ -7,8 +7,10 @@
 //! may close a file while an fsync of it runs.
 //! Not here: what to do when a call fails; the caller decides.
 
+mod claim;
 mod direct;
 mod layer;
+mod lost_bytes;
 mod watch;
 mod worker;
 
@@ -20,10 +22,11 @@ pub use worker::DiskWaker;
 
 use crate::persistence::JobSave;
 use crate::sys::{file, process, retry_interrupted, system_error};
+use claim::ClaimedFolder;
 use dovetail_base::Micros;
 use dovetail_seam::disk::{
-    Access, Disk, DiskEntry, DiskError, DiskJob, DiskResult, DiskSettings, DiskSpace, FileId,
-    FinishedSync, Open, Sync,
+    Access, Claim, Disk, DiskEntry, DiskError, DiskJob, DiskResult, DiskSettings, DiskSpace,
+    FileId, FinishedSync, Open, Sync,
 };
 use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::persistence::{Save, SharedDisk};
@@ -93,6 +96,7 @@ struct OpenFile {
 pub struct SystemDisk {
     files: BTreeMap<FileId, Arc<OpenFile>>,
     last_id: u64,
+    claimed: ClaimedFolder,
     finished_syncs: FinishedSyncs,
     sync_worker: Worker,
     removal_worker: Worker,
@@ -109,14 +113,15 @@ impl SystemDisk {
     /// Creates a handle to the file system, with no files open yet.
     #[must_use]
     pub fn new() -> Self {
-        Self::with_waker(DiskWaker::default())
+        Self::sharing(DiskWaker::default(), ClaimedFolder::default())
     }
 
-    fn with_waker(waker: DiskWaker) -> Self {
+    fn sharing(waker: DiskWaker, claimed: ClaimedFolder) -> Self {
         let finished_syncs = FinishedSyncs::new(waker);
         Self {
             files: BTreeMap::new(),
             last_id: 0,
+            claimed,
             sync_worker: Worker::new("disk-sync", finished_syncs.clone()),
             removal_worker: Worker::new("disk-remove", finished_syncs.clone()),
             job_worker: Worker::new("disk-job", finished_syncs.clone()),
@@ -230,6 +235,11 @@ impl Disk for SystemDisk {
         self.with(file, "sync_file_range", file::write_back)
     }
 
+    fn rewrite_lost_bytes(&mut self, path: &Path, from: u64) -> DiskResult<()> {
+        let rewritten = disk_call(|| lost_bytes::rewrite_lost_bytes(path, from));
+        rewritten.map_err(|error| error_at(path, system_error("rewrite", &error)))
+    }
+
     fn start_sync(&mut self, file: FileId, what: Sync) {
         match self.len(file) {
             Ok(len) => {
@@ -255,7 +265,7 @@ impl Disk for SystemDisk {
     }
 
     fn new_handle(&self) -> Box<dyn Disk + Send> {
-        Box::new(Self::with_waker(self.waker()))
+        Box::new(Self::sharing(self.waker(), self.claimed.clone()))
     }
 
     fn start_job(&mut self, job: DiskJob) {
@@ -344,6 +354,10 @@ impl Disk for SystemDisk {
             Err(error) if error.cause.errno == libc::EEXIST && path.is_dir() => Ok(()),
             other => other,
         }
+    }
+
+    fn claim_folder(&mut self, path: &Path, claim: Claim) -> DiskResult<()> {
+        run_at(path, || self.claimed.claim(path, claim))
     }
 
     fn remove_folder(&mut self, path: &Path) -> DiskResult<()> {

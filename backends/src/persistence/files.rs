@@ -1,6 +1,7 @@
 //! File operations of all persistence modes, on their own handle to the disk.
 
 use dovetail_aof::FileChecksum;
+use dovetail_aof::footer::{self, DataEnd};
 use dovetail_seam::disk::{Access, Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::SystemError;
 use std::ops::Range;
@@ -176,6 +177,16 @@ impl Files {
             Err(error) if error.cause.errno == libc::ENOENT => Ok(None),
             other => other.map(Some),
         }
+    }
+
+    /// The end of the data in a file, if it has a footer with this `key`.
+    pub(super) fn data_end(&self, path: &Path, key: u64) -> DiskResult<Option<DataEnd>> {
+        self.with(path, Open::Read, |file| {
+            let size = self.disk().len(file)?;
+            footer::find_end(size, key, |at, into| {
+                self.disk().read(file, at, into).map(drop)
+            })
+        })
     }
 
     /// The first `limit` bytes of a file.

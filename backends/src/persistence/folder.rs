@@ -9,10 +9,11 @@
 use super::backup;
 use super::files::Files;
 use super::retention::{KeptFiles, Retention};
+use dovetail_aof::footer::DataEnd;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::backup::LastBackup;
-use dovetail_seam::disk::DiskResult;
+use dovetail_seam::disk::{Claim, DiskResult};
 use dovetail_seam::persistence::{
     BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
     StoredFile,
@@ -124,6 +125,48 @@ impl Folder {
         self.at(&names::incr_temporary(&self.prefix))
     }
 
+    /// The path of the last incremental file, if the manifest lists one.
+    pub(super) fn last_increment(&self) -> Option<PathBuf> {
+        self.manifest.incrs.last().map(|last| self.at(&last.name))
+    }
+
+    /// Keeps out the servers with which this one cannot share the directory, if it exists. This comes before any change to it.
+    pub(super) fn claim(&self) -> PersistResult<()> {
+        match self.files.disk().claim_folder(&self.path, Claim::Shared) {
+            Err(error) if error.cause.errno == libc::ENOENT => Ok(()),
+            Err(error) if error.cause.errno == libc::EBUSY => {
+                Err(PersistError::InUse(self.path.clone()))
+            }
+            claimed => Ok(claimed?),
+        }
+    }
+
+    /// Lets the handle `writer` leave footers in the incremental files. Returns their key, which the manifest must have.
+    pub(super) fn allow_footers(&self, writer: &Files) -> Option<u64> {
+        let known = self.manifest.footer_key;
+        writer.disk().allow_footers(known).or(known)
+    }
+
+    /// Makes the next manifest have this key for footers.
+    pub(super) const fn set_footer_key(&mut self, key: Option<u64>) {
+        self.manifest.footer_key = key;
+    }
+
+    /// The end of the data in the file at `path`, if it has a footer.
+    pub(super) fn data_end(&self, path: &Path) -> DiskResult<Option<DataEnd>> {
+        let key = self.manifest.footer_key;
+        key.map_or(Ok(None), |key| self.files.data_end(path, key))
+    }
+
+    /// The length of the file at `path` without preallocated space; `None` if it does not exist.
+    fn data_len(&self, path: &Path) -> DiskResult<Option<u64>> {
+        let Some(size) = self.files.len_of(path)? else {
+            return Ok(None);
+        };
+        let end = self.data_end(path)?;
+        Ok(Some(end.map_or(size, |end| end.later.end)))
+    }
+
     /// Reads the manifest. AOF files without a manifest are an error.
     pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
@@ -206,7 +249,7 @@ impl Folder {
         let all = self.entries_to_load();
         all.map(|(file, role)| {
             let path = self.at(&file.name);
-            let Some(len) = self.files.len_of(&path)? else {
+            let Some(len) = self.data_len(&path)? else {
                 return Err(PersistError::Missing(path));
             };
             if let Some(bytes) = file.bytes.filter(|bytes| len < *bytes) {
@@ -228,7 +271,7 @@ impl Folder {
         let mut remaining = Vec::new();
         for (file, role) in self.entries_to_load() {
             let path = self.at(&file.name);
-            if let Some(len) = self.files.len_of(&path)? {
+            if let Some(len) = self.data_len(&path)? {
                 let name = file.name.clone();
                 remaining.push(StoredFile {
                     path,
@@ -301,11 +344,12 @@ impl Folder {
         Ok(Some(old))
     }
 
-    /// Creates the directory if needed, and makes all file names durable: a killed process may not have synced them.
-    pub(super) fn make(&self) -> DiskResult<()> {
+    /// Creates the directory if needed, claims it, and makes all file names durable: a killed process may not have synced them.
+    pub(super) fn make(&self) -> PersistResult<()> {
         self.files.disk().make_folder(&self.path)?;
+        self.claim()?;
         self.files.sync_folder(&self.dir)?;
-        self.sync_names()
+        Ok(self.sync_names()?)
     }
 
     /// Makes the file names in this directory durable.
@@ -318,10 +362,11 @@ impl Folder {
     pub(super) fn commit(&mut self, manifest: Manifest) -> DiskResult<Committed> {
         let path = self.at(&names::manifest(&self.prefix));
         let temporary = self.at(&names::manifest_temporary(&self.prefix));
-        let mut text = manifest.to_bytes();
-        if text.is_empty() {
-            text.extend_from_slice(EMPTY_MANIFEST);
-        }
+        let text = if manifest.is_empty() {
+            EMPTY_MANIFEST.to_vec()
+        } else {
+            manifest.to_bytes()
+        };
         self.files.make(&temporary, &text)?;
         let renamed = self.files.rename(&temporary, &path);
         renamed.inspect_err(|_| self.files.discard(&temporary))?;
@@ -337,7 +382,7 @@ impl Folder {
         if self.has_manifest {
             return Ok(());
         }
-        Ok(self.commit(Manifest::default())?.synced?)
+        Ok(self.commit(self.manifest.clone())?.synced?)
     }
 
     /// Returns the manifest entry for the next incremental file, with a name that is not in use.

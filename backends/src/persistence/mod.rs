@@ -20,6 +20,7 @@ mod jobs;
 mod rdb;
 mod retention;
 
+pub use aof::expect_trimmable;
 pub use background_save::JobSave;
 
 use dovetail_aof::ManifestEntry;

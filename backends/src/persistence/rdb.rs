@@ -111,8 +111,8 @@ impl Rdb {
     /// Makes a finished base file the only file of the AOF. A later start with `appendonly yes` loads it.
     fn install_base(&self, save: &Save) -> PersistResult<()> {
         let mut folder = self.folder();
+        folder.make().inspect_err(|_| folder.discard_base(save))?;
         folder.load()?;
-        folder.make()?;
         let base = folder.install_base(save, KeptIncrement::None)?;
         Ok(base.manifest.synced?)
     }
@@ -125,7 +125,7 @@ impl Persistence for Rdb {
         if kept_files && !settings.keeps_replaced_files {
             let mut folder = self.folder();
             // Only the manifest says which files were replaced, so remove nothing if it is unreadable.
-            if folder.load().is_ok() {
+            if folder.claim().and_then(|()| folder.load()).is_ok() {
                 folder.remove_replaced_files();
             }
         }

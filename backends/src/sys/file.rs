@@ -1,6 +1,6 @@
 //! Files and directories. Most functions are those of `std::fs`, with errors that name the system call.
 
-pub use super::os::file::{bypass_cache, evict_from_cache};
+pub use super::os::file::{bypass_cache, evict_from_cache, is_ext4_or_xfs, reserve};
 pub(crate) use super::os::file::{expect_sequential, write_back};
 
 use super::permissions::{Readers, would_link_expose};
@@ -235,29 +235,6 @@ pub(crate) fn make_folder(path: &Path, access: Access<'_>) -> Result<(), SystemE
 /// Removes an empty directory.
 pub(crate) fn remove_folder(path: &Path) -> Result<(), SystemError> {
     converted("rmdir", fs::remove_dir(path))
-}
-
-/// Reads an extended attribute of 8 bytes. `None` if the file has no such attribute, or cannot be reached.
-#[must_use]
-pub fn number_attribute(path: &Path, name: &str) -> Option<u64> {
-    let mut bytes = [0; 8];
-    let len = rustix::fs::getxattr(path, name, &mut bytes[..]).ok()?;
-    (len == bytes.len()).then(|| u64::from_le_bytes(bytes))
-}
-
-/// Gives a file an extended attribute with `number`, unless it has that attribute already. Returns its value.
-///
-/// # Errors
-/// When the file system has no extended attributes, or no space.
-pub fn ensure_number_attribute(file: &File, name: &str, number: u64) -> std::io::Result<u64> {
-    let mut bytes = number.to_le_bytes();
-    match rustix::fs::fsetxattr(file, name, &bytes, rustix::fs::XattrFlags::CREATE) {
-        Err(rustix::io::Errno::EXIST) => {
-            rustix::fs::fgetxattr(file, name, &mut bytes[..])?;
-        }
-        created => created?,
-    }
-    Ok(u64::from_le_bytes(bytes))
 }
 
 #[cfg(test)]

@@ -328,7 +328,8 @@ impl Job {
         if invocation.benchmark.has_servers {
             systems = servers.to_vec();
             systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
-            systems = variants::combine(systems, &invocation.server_parameters())?;
+            let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+            systems = variants::combine(systems, &invocation.server_parameters(), &dir)?;
             systems = Sweep::new(invocation.benchmark, &invocation.params).of_servers(&systems)?;
         }
 

@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::disk::SYSTEM;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_config::{BackendName, Source, Visibility, all, find};
+use std::path::Path;
 
 use super::peers;
 use super::systems::{Kind, System};
@@ -80,23 +81,29 @@ pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
 
 /// Makes a variant of each system for every combination of the values in `params` that the system supports. A peer
 /// that lacks a parameter keeps its name, and gets a remark. The parameter `server` limits which systems are used.
-/// Remote servers are always used, and beside them only the local ones that `server` names.
+/// Remote servers are always used, and beside them only the local ones that `server` names. The servers keep their files in `dir`.
 pub(crate) fn combine(
     systems: Vec<System>,
     params: &[(String, Vec<String>)],
+    dir: &Path,
 ) -> Result<Vec<System>> {
-    combine_asking(systems, params, peers::directives_among)
+    combine_asking(systems, params, dir, peers::directives_among)
 }
 
 /// Like [`combine`]. `ask` returns those of some directives that a peer has.
 fn combine_asking(
     systems: Vec<System>,
     params: &[(String, Vec<String>)],
+    dir: &Path,
     ask: impl Fn(&System, &[String]) -> Result<Vec<String>>,
 ) -> Result<Vec<System>> {
     let mut varied = Vec::new();
     for (param, texts) in params.iter().filter(|(param, _)| param != SERVER) {
-        let values = texts.iter().map(|text| Value::parse(param, text));
+        let values = texts.iter().map(|text| {
+            let mut values = Value::parse(param, text)?;
+            values.retain(|value| text != "all" || value.starts_in(dir));
+            Ok(values)
+        });
         varied.push((param.as_str(), values.collect::<Result<Vec<_>>>()?.concat()));
     }
     let directives = varied.iter().flat_map(|(_, values)| values);
@@ -205,6 +212,16 @@ enum Effect {
 }
 
 impl Value {
+    /// Whether the disk that this value selects, if any, works in the directory `dir`.
+    fn starts_in(&self, dir: &Path) -> bool {
+        let Effect::DovetailOnly(options) = &self.effect else {
+            return true;
+        };
+        let is_selected = |name| options.windows(2).any(|pair| pair == ["--disk", name]);
+        let mut disks = plugins::backends().disks().iter();
+        disks.all(|disk| !is_selected(disk.name) || (disk.probe)(dir).is_ok())
+    }
+
     /// Parses one value of the parameter `param`. `poller=all` and `persistence=all` give several.
     fn parse(param: &str, text: &str) -> Result<Vec<Self>> {
         let known: Vec<Self> = match param {
@@ -384,7 +401,7 @@ fn persistence_modes() -> Vec<Value> {
 
     // Disks differ most when each write is synced. The parameter `disk` combines them with the other kinds.
     for disk in plugins::backends().disks() {
-        if disk.name != SYSTEM.name && (disk.probe)(&std::env::temp_dir()).is_ok() {
+        if disk.name != SYSTEM.name {
             let options = [aof_options("hybrid-always"), vec!["--disk", disk.name]];
             let name = format!("{}-always", disk.name);
             known.push(Value::dovetail_only(&name, &options.concat()));
@@ -401,7 +418,20 @@ mod tests {
         let own = System::new("dovetail", Kind::Dovetail("epoll".to_owned()), ["server"]);
         let params = crate::parameters::parse_parameters(texts.split_whitespace())?;
         let peer = System::new("redis", Kind::Peer, ["server"]);
-        combine_asking(vec![own, peer], &params, |_, _| Ok(owned(&["hz"])))
+        let in_memory = Path::new("/dev");
+        combine_asking(vec![own, peer], &params, in_memory, |_, _| {
+            Ok(owned(&["hz"]))
+        })
+    }
+
+    #[test]
+    fn a_disk_that_does_not_start_in_the_folder_gets_no_row() {
+        let has_direct = |texts| {
+            let systems = systems(texts).unwrap();
+            systems.iter().any(|it| it.name.ends_with("direct-always"))
+        };
+        assert!(!has_direct("persistence=all"));
+        assert!(has_direct("persistence=direct-always"));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! | [`record`] | decodes commands and annotations from chunks of a file |
 //! | [`unit`](mod@unit) | separates the optional commands of a transaction from its data |
 //! | [`checksum`] | writes and verifies checksum lines after batches of commands |
+//! | [`footer`] | finds the end of the data in a file with preallocated space |
 //! | [`base`] | tells whether a base file is empty |
 //! | [`history`] | makes and recognizes the names in a history directory |
 //!
@@ -17,6 +18,7 @@
 
 pub mod base;
 pub mod checksum;
+pub mod footer;
 pub mod history;
 pub mod manifest;
 pub mod names;

@@ -3,7 +3,7 @@
 //! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
 //! add the replication offsets at the beginning and end of an incremental file. This server adds the length
 //! of every incremental file except the last. The manifest of a hot backup also has checksums: of the files, and
-//! in its first line, which other servers take for a comment, of itself.
+//! in its first line, which other servers take for a comment, of itself. A comment can also hold the key of the [footers](super::footer).
 //! Source: the behaviour and error texts of Redis 7.0 to 8.0 and Valkey 9.
 
 use super::checksum::{FileChecksum, hex};
@@ -21,6 +21,9 @@ const ARGS_MIN: usize = 2 * REQUIRED_KEYS.len();
 
 /// The beginning of the line that has the checksum of all later lines. It comes first, so that a truncation cannot remove it.
 const OWN_CHECKSUM: &str = "#DT:backup crc64=";
+
+/// The beginning of the line that has [`Manifest::footer_key`].
+const FOOTER_KEY: &str = "#DT:footer key=";
 
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
@@ -132,6 +135,8 @@ pub struct Manifest {
     pub history: Vec<ManifestEntry>,
     /// The incremental files in loading order. The server appends to the last one.
     pub incrs: Vec<ManifestEntry>,
+    /// The key of the [footer](super::footer) with which the last incremental file may end.
+    pub footer_key: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,6 +196,9 @@ impl Manifest {
         let content = line.strip_suffix(b"\n");
         let content = content.filter(|_| line.len() <= LINE_BYTES_MAX);
         let content = content.ok_or(ManifestErrorKind::LongLine)?;
+        if let Some(digits) = content.strip_prefix(FOOTER_KEY.as_bytes()) {
+            self.footer_key = hex(digits);
+        }
         if content.starts_with(b"#") {
             return Ok(());
         }
@@ -224,6 +232,9 @@ impl Manifest {
             for file in files {
                 write_line(&mut out, file, kind);
             }
+        }
+        if let Some(key) = self.footer_key {
+            out.extend(format!("{FOOTER_KEY}{key:016x}\n").as_bytes());
         }
 
         if self.has_checksums() {

@@ -55,6 +55,15 @@ pub enum Access<'a> {
     Like(&'a Path),
 }
 
+/// Whom a server tolerates in a directory that it has claimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// All servers whose claims are shared too.
+    Shared,
+    /// No other server.
+    Exclusive,
+}
+
 /// The parts of a file that a sync makes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
@@ -218,7 +227,20 @@ pub trait Disk: fmt::Debug {
     fn defer_writes(&mut self, _file: FileId, _is_allowed: bool) -> DiskResult<()> {
         Ok(())
     }
-
+    /// Allows this handle to preallocate space in files with deferred writes, so that a crash leaves zeros and a footer behind
+    /// their data (`dovetail_aof::footer`). Returns the key of these footers, which is `known_key` if there is one. The caller
+    /// must store it durably before it relies on such a file, and sync only at the end of a record. The default preallocates nothing, and returns `None`.
+    fn allow_footers(&mut self, _known_key: Option<u64>) -> Option<u64> {
+        None
+    }
+    /// Makes durable what reads of the file at `path` show from the offset `from` on, even if a sync of an earlier process has
+    /// failed. A cache may still have the bytes that the device has lost. The default does nothing.
+    ///
+    /// # Errors
+    /// Those of the system.
+    fn rewrite_lost_bytes(&mut self, _path: &Path, _from: u64) -> DiskResult<()> {
+        Ok(())
+    }
     /// The bytes of memory that this handle holds for deferred writes. They do not count towards `maxmemory`.
     fn buffer_memory(&self) -> usize {
         0
@@ -321,6 +343,16 @@ pub trait Disk: fmt::Debug {
     /// As for [`Self::make_folder`].
     fn make_folder_with(&mut self, path: &Path, _access: Access<'_>) -> DiskResult<()> {
         self.make_folder(path)
+    }
+    /// Claims the directory of the AOF for this disk and all its handles, until they are dropped or claim another one. A disk may
+    /// make a shared claim exclusive. The default,
+    /// which suits a backend that only one process uses, does nothing.
+    ///
+    /// # Errors
+    /// `EBUSY` if another server's claim conflicts with it, and `ENOENT` if there is no such directory. A shared claim succeeds where locks
+    /// do not work.
+    fn claim_folder(&mut self, _path: &Path, _claim: Claim) -> DiskResult<()> {
+        Ok(())
     }
     /// Removes a directory if it is empty.
     ///

@@ -3,12 +3,13 @@
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::source::SourceFile;
 use super::text_report::plural;
-use super::{backup, checkpoint, folder, log, snapshot};
+use super::{backup, checkpoint, folder, log, preallocated, snapshot};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
 use dovetail_command::opaque::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
 use dovetail_resp::split_args;
+use dovetail_seam::persistence::PersistError;
 use dovetail_server::command_line::check::Arguments;
 use dovetail_server::{Backends, config_problems};
 use std::io;
@@ -299,11 +300,25 @@ fn check_log(
         .rows()
         .find_map(|(name, _)| verdict_on_command(name));
     report.log = Some(outcome.log);
+    report.preallocated = outcome.preallocated;
 
-    let tail = match outcome.end {
+    let mut tail = match outcome.end {
         Ok(tail) => tail,
+        Err(_) if report.role == Role::Alone && preallocated::lacks_key(report) => {
+            return Err(preallocated::NEEDS_MANIFEST);
+        }
         Err(error) => return Ok(Verdict::Damaged(Damage::Log(error))),
     };
+    if let Some(end) = report.preallocated.as_ref().map(|it| &it.end) {
+        if end.is_damaged {
+            let error = PersistError::DamagedWrite(report.path.clone(), end.later.clone());
+            return Ok(Verdict::Damaged(Damage::Write(error)));
+        }
+        if tail == Tail::Complete && !end.later.is_empty() {
+            tail = Tail::Record { cut: report.bytes };
+        }
+    }
+
     Ok(match tail {
         Tail::Complete => of_module.unwrap_or(Verdict::Whole),
         _ if place == Place::BeforeOthers => Verdict::Damaged(Damage::TornInMiddle(tail)),

@@ -96,6 +96,7 @@ fn file(file: &FileReport) -> Value {
         "problems": file.problems,
         "tail": tail(file),
         "unused_bytes": file.unused,
+        "is_preallocated": file.preallocated.is_some(),
         "whole_file_checksum_right": file.is_checksum_right,
         "snapshot": file.snapshot.as_ref().map(snapshot),
         "cold": file.cold.as_ref().map(cold),

@@ -1,6 +1,7 @@
 //! Reads an AOF, counts its commands, and finds out how it ends.
 
 use super::counts::{Count, Tally};
+use super::preallocated::Preallocated;
 use super::source::SourceFile;
 use super::unusable::Unusable;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
@@ -9,6 +10,7 @@ use dovetail_resp::Args;
 use dovetail_server::command_line::check::Arguments;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -85,6 +87,7 @@ pub(crate) struct Outcome {
     pub(crate) end: Result<Tail, AofError>,
     /// Offset of the incomplete record at the end, if there is one.
     pub(crate) unfinished: u64,
+    pub(crate) preallocated: Option<Preallocated>,
 }
 
 /// Reads the commands of an AOF. They begin at the offset `from`, which is the position of `source`.
@@ -100,6 +103,11 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     let count = |item: AofItem<'_>, cut| counter.count_item(item, cut);
     let end = scan(&mut reader, |room| source.fill(room), count)?;
 
+    let mut preallocated = source.preallocated();
+    if let Some(preallocated) = preallocated.as_mut().filter(|_| end.is_ok()) {
+        preallocated.end.note_last_record(&reader);
+    }
+
     counter.leave_database();
     let mut log = counter.log;
     log.checksums.number = reader.checksums();
@@ -109,6 +117,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         log,
         end,
         unfinished: reader.offset(),
+        preallocated,
     })
 }
 
@@ -235,13 +244,13 @@ pub(crate) fn find_enclosed_commands(
     let mut tried = 0;
 
     while at < len {
-        let got = file.read_at(&mut buffer, at)?;
+        let got = read_range(&file, at..len, &mut buffer)?;
         if got == 0 {
             break;
         }
         for begins in beginnings(&buffer[..got]) {
             let begins = at + begins as u64;
-            if let Some(commands) = whole_commands(&file, begins, arg_bytes)? {
+            if let Some(commands) = whole_commands(&file, begins..len, arg_bytes)? {
                 return Ok(Some(EnclosedCommands {
                     record,
                     at: begins,
@@ -279,18 +288,24 @@ fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The number of complete commands from `from` on. `None` if the rest of the file is not a valid AOF; its last
-/// record may be torn.
-fn whole_commands(file: &File, from: u64, arg_bytes: u64) -> io::Result<Option<u64>> {
-    let mut reader = Reader::new(from).with_arg_limit(arg_bytes);
-    let mut at = from;
+/// Reads the beginning of `range` into `buffer`. Returns how many bytes that were.
+fn read_range(file: &File, range: Range<u64>, buffer: &mut [u8]) -> io::Result<usize> {
+    let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
+    let len = len.min(buffer.len());
+    file.read_at(&mut buffer[..len], range.start)
+}
+
+/// The number of complete commands in `range`. `None` if these bytes are not a valid AOF; its last record may be torn.
+fn whole_commands(file: &File, range: Range<u64>, arg_bytes: u64) -> io::Result<Option<u64>> {
+    let mut reader = Reader::new(range.start).with_arg_limit(arg_bytes);
+    let mut at = range.start;
     let mut commands = 0;
     loop {
         match reader.next_item() {
             Ok(Some(AofItem::Command { .. })) => commands += 1,
             Ok(Some(_)) => {}
             Ok(None) => {
-                let got = file.read_at(reader.room(), at)?;
+                let got = read_range(file, at..range.end, reader.room())?;
                 if got == 0 {
                     break;
                 }

@@ -6,6 +6,7 @@
 //! | `convert` | rewrites a snapshot or an AOF for another server |
 //! | `restore` | lists a history directory, and restores the data of any second in it |
 //! | `folder` | finds and reads manifests |
+//! | `preallocated` | finds the end of the data in a file that `disk direct` has not trimmed |
 //! | `source` | reads files in pieces and shows the progress |
 //! | `snapshot`, `modules`, `log` | count the contents of snapshots and AOFs |
 //! | `checkpoint`, `salvage` | verify the cold values of a checkpoint; give up the damaged ones, after asking |
@@ -31,6 +32,7 @@ mod folder;
 mod json_report;
 mod log;
 mod modules;
+mod preallocated;
 mod preview;
 mod repair;
 mod report;

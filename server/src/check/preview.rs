@@ -14,12 +14,13 @@ const WORDS_MAX: usize = 6;
 /// The maximum number of bytes that are shown of data that is not a record.
 const OTHER_BYTES: usize = 32;
 
-/// One line for each of the first records from offset `at` on.
-pub(crate) fn first_words(path: &Path, at: u64) -> io::Result<Vec<String>> {
+/// One line for each of the first records among the `len` bytes at the offset `at`.
+pub(crate) fn first_words(path: &Path, at: u64, len: u64) -> io::Result<Vec<String>> {
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(at))?;
-    file.take(LOOKED_AT as u64).read_to_end(&mut bytes)?;
+    file.take(len.min(LOOKED_AT as u64))
+        .read_to_end(&mut bytes)?;
     Ok(lines_of(&bytes))
 }
 

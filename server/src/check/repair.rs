@@ -10,6 +10,8 @@ use anyhow::{Error, Result, anyhow, bail};
 use dovetail_aof::Manifest;
 use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::persistence::verify_backup_file;
+use dovetail_seam::disk::{Claim, Disk as _};
+use dovetail_seam::error::ErrorKind;
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -53,6 +55,13 @@ struct Plan<'c> {
     later_files: &'c [FileReport],
 }
 
+impl Plan<'_> {
+    /// Whether it removes only preallocated space.
+    fn is_lossless(&self) -> bool {
+        self.file.data_after(self.to) == 0 && self.later_files.is_empty()
+    }
+}
+
 /// Truncates an AOF as requested, if that is allowed and the user agrees. `has_agreed` is the option `--yes`; without it,
 /// a question is written to `talk`, and the answer is read from standard input. An error says why nothing was cut.
 pub(crate) fn repair(
@@ -81,9 +90,18 @@ pub(crate) fn repair(
         );
     }
 
+    // The claim lasts until the cut is done.
+    let mut disk = SystemDisk::new();
+    let folder = folder::folder_of(&plan.file.path);
+    if let Err(error) = disk.claim_folder(folder, Claim::Shared)
+        && error.kind() == ErrorKind::Locked
+    {
+        bail!("a running server uses {}; stop it first", folder.display());
+    }
+
     let failed = |error| io_error("ask about", &plan.file.path, &error);
     explain(&plan, talk).map_err(failed)?;
-    if has_agreed || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
+    if has_agreed || plan.is_lossless() || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
         cut(&plan, checked).map(Outcome::Done)
     } else {
         Ok(Outcome::Declined)
@@ -125,7 +143,7 @@ fn refuse_damage(files: &[FileReport]) -> Result<()> {
     wrong.map_or(Ok(()), |file| Err(damage(file)))
 }
 
-/// Plans the removal of the AOF's incomplete end. It is allowed only if all other files are intact.
+/// Plans the removal of the AOF's incomplete end, and of preallocated space. It is allowed only if all other files are intact.
 fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
     refuse_damage(&checked.files)?;
     for file in &checked.files {
@@ -139,6 +157,18 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
             }));
         }
     }
+
+    // Other servers may load what ours refuses, so no verdict keeps the preallocated space.
+    if let Some(file) = checked.files.iter().find(|it| it.preallocated.is_some()) {
+        return Ok(Some(Plan {
+            file,
+            to: file.bytes,
+            why: "it ends with preallocated space".to_owned(),
+            doubt: None,
+            later_files: &[],
+        }));
+    }
+
     let mut files = checked.files.iter();
     let first = files.find(|file| file.verdict.status() != Status::Whole);
     first.map_or(Ok(None), |file| Err(damage(file)))
@@ -230,22 +260,24 @@ fn refuse_before_others(path: &Path) -> Result<()> {
 /// Prints what will be removed.
 fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
     let path = plan.file.path.display();
-    let len = plan.file.bytes;
-    let removed = plural(len - plan.to, "byte");
     writeln!(talk, "{path}: {}", plan.why)?;
     if let Some(doubt) = &plan.doubt {
         writeln!(talk, "WARNING: {}", enclosed_text(doubt))?;
     }
-    writeln!(talk, "To be removed: {removed}, from byte {} on:", plan.to)?;
-    for line in first_words(&plan.file.path, plan.to)? {
-        writeln!(talk, "  {line}")?;
+    if !plan.is_lossless() {
+        let len = plan.file.data_after(plan.to);
+        let removed = plural(len, "byte");
+        writeln!(talk, "To be removed: {removed}, from byte {} on:", plan.to)?;
+        for line in first_words(&plan.file.path, plan.to, len)? {
+            writeln!(talk, "  {line}")?;
+        }
     }
     for later in plan.later_files {
         let bytes = plural(later.bytes, "byte");
         writeln!(talk, "To be removed: {}, {bytes}", later.path.display())?;
     }
     let new = grouped(plan.to);
-    let old = grouped(len);
+    let old = grouped(plan.file.size());
     writeln!(talk, "{path} will have {new} bytes instead of {old}.")
 }
 
@@ -278,7 +310,7 @@ fn cut(plan: &Plan<'_>, checked: &Checked) -> Result<Cut> {
     let removed = plan.later_files.iter().map(|file| file.path.clone());
     Ok(Cut {
         path: path.clone(),
-        len: plan.file.bytes,
+        len: plan.file.size(),
         to: plan.to,
         removed: removed.collect(),
     })
@@ -286,7 +318,7 @@ fn cut(plan: &Plan<'_>, checked: &Checked) -> Result<Cut> {
 
 /// Fails if the length of a file has changed since the check.
 fn refuse_change(file: &FileReport) -> Result<()> {
-    if fs::metadata(&file.path).is_ok_and(|now| now.len() != file.bytes) {
+    if fs::metadata(&file.path).is_ok_and(|now| now.len() != file.size()) {
         let path = file.path.display();
         bail!(
             "the length of {path} changed during the check; stop the server that writes to it first"

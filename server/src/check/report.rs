@@ -2,11 +2,13 @@
 
 use super::checkpoint::ColdValues;
 use super::log::{EnclosedCommands, Log};
+use super::preallocated::Preallocated;
 use super::snapshot::Snapshot;
 use super::text_report::plural;
 use dovetail_aof::{AofError, ManifestError, Tail};
 use dovetail_command::opaque::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
+use dovetail_seam::persistence::PersistError;
 use std::borrow::Cow;
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -70,6 +72,8 @@ pub(crate) enum Damage {
     Log(AofError),
     /// The file has an incomplete end, although it is not the last file of its AOF.
     TornInMiddle(Tail),
+    /// The footer of the file proves that a confirmed write has changed.
+    Write(PersistError),
     /// The manifest lists the file, but it does not exist.
     Missing,
     /// The file is empty, although its name says that it should be a snapshot.
@@ -86,6 +90,7 @@ impl fmt::Display for Damage {
         match self {
             Self::Snapshot(error) => error.fmt(out),
             Self::Log(error) => error.fmt(out),
+            Self::Write(error) => error.fmt(out),
             Self::TornInMiddle(tail) => write!(
                 out,
                 "it {}, but more files follow in the manifest",
@@ -219,7 +224,9 @@ impl Role {
 pub(crate) struct FileReport {
     pub(crate) path: PathBuf,
     pub(crate) role: Role,
+    /// The length of the file, or of its intact data if it has preallocated space.
     pub(crate) bytes: u64,
+    pub(crate) preallocated: Option<Preallocated>,
     /// The snapshot in the file, as far as it was read.
     pub(crate) snapshot: Option<Snapshot>,
     /// The cold values, if the file is an intact checkpoint.
@@ -243,6 +250,7 @@ impl FileReport {
             path,
             role,
             bytes: 0,
+            preallocated: None,
             snapshot: None,
             cold: None,
             log: None,
@@ -251,6 +259,17 @@ impl FileReport {
             problems: Vec::new(),
             verdict,
         }
+    }
+
+    /// The length of the file with any preallocated space.
+    pub(crate) fn size(&self) -> u64 {
+        self.preallocated.as_ref().map_or(self.bytes, |it| it.size)
+    }
+
+    /// The bytes of data that a truncation to `len` removes.
+    pub(crate) fn data_after(&self, len: u64) -> u64 {
+        let preallocated = self.preallocated.as_ref();
+        preallocated.map_or(self.bytes, |it| it.end.later.end) - len
     }
 }
 

@@ -1,9 +1,11 @@
 //! Reads a file in pieces, and shows the progress for large files.
 
+use super::preallocated::{self, Preallocated};
 use super::report::Unreadable;
 use dovetail_dataset::rdb::Source;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Instant;
 
@@ -24,11 +26,13 @@ pub(crate) struct SourceFile {
     back: Vec<u8>,
     taken: usize,
     len: u64,
+    preallocated: Option<Preallocated>,
     meter: ProgressMeter,
 }
 
 impl SourceFile {
-    /// Opens a regular file and reads its first bytes. Bytes that are appended later are not read.
+    /// Opens a regular file and reads its first bytes. Bytes that are appended later are not read, and neither is
+    /// preallocated space.
     pub(crate) fn open(path: &Path) -> Result<Self, Unreadable> {
         let failed = |error| Unreadable::Io("open", error);
         // Check first: opening a named pipe would block.
@@ -37,7 +41,11 @@ impl SourceFile {
         }
 
         let file = File::open(path).map_err(failed)?;
-        let len = file.metadata().map_err(failed)?.len();
+        let size = file.metadata().map_err(failed)?.len();
+        let found = preallocated::find(path, size, |at, into| file.read_at(into, at).map(drop));
+        let preallocated = found.map_err(Unreadable::reading)?;
+        let len = preallocated.as_ref().map_or(size, Preallocated::intact_len);
+
         let mut file = file.take(len);
         let mut head = Vec::new();
         let read = file.by_ref().take(HEAD_BYTES).read_to_end(&mut head);
@@ -48,12 +56,17 @@ impl SourceFile {
             back: head,
             taken: 0,
             len,
+            preallocated,
             meter: ProgressMeter::new(path, len),
         })
     }
 
     pub(crate) fn len(&self) -> u64 {
         self.len
+    }
+
+    pub(crate) fn preallocated(&self) -> Option<Preallocated> {
+        self.preallocated.clone()
     }
 
     /// The first bytes of the file, without consuming them. Valid only before the first read.

@@ -90,6 +90,13 @@ fn notes(out: &mut String, file: &FileReport) {
         );
     }
 
+    if file.preallocated.is_some() && matches!(file.verdict, Verdict::Whole) {
+        put!(
+            out,
+            "  it ends with space that `disk direct` has preallocated; Redis and Valkey load it only after --fix has removed that"
+        );
+    }
+
     match file.is_checksum_right {
         Some(true) => put!(
             out,
@@ -105,7 +112,7 @@ fn notes(out: &mut String, file: &FileReport) {
     if let Verdict::Damaged(Damage::Log(AofError::Format { .. })) = &file.verdict
         && let Some(log) = &file.log
     {
-        let lost = file.bytes.saturating_sub(log.whole_to);
+        let lost = file.data_after(log.whole_to.min(file.bytes));
         put!(
             out,
             "  if this is the last file of the AOF, a server with aof-load-corrupt-tail-max-size {lost} starts without the \
@@ -118,7 +125,7 @@ fn notes(out: &mut String, file: &FileReport) {
     };
     if let Some(cut) = tail.cut() {
         let left = grouped(cut);
-        let gone = grouped(file.bytes - cut);
+        let gone = grouped(file.data_after(cut));
         put!(out, "  --fix cuts it to {left} bytes and removes {gone}");
     }
     if let Some(enclosed) = enclosed {

@@ -50,6 +50,9 @@ Repairing:
   transaction, or ends with zeros. --fix removes it. It never removes damage from a snapshot, from
   the middle of a log, or from any file of a log except the last.
 
+  After a crash of a server with `disk direct`, --fix also removes the preallocated space at the end
+  of the log, so that Redis and Valkey can load it.
+
 Restoring:
   --restore reads the history-dir of a server with history-retention, or a copy of it. It changes
   nothing there, so the server can keep running. The result is a new directory for a server with

@@ -2,7 +2,8 @@
 
 use super::{Fixture, TestFolder, WakeCounter, cases};
 use dovetail_backends::disk::{DIRECT, DISKS, SYSTEM};
-use dovetail_seam::disk::Disk;
+use dovetail_backends::sys::file::is_ext4_or_xfs;
+use dovetail_seam::disk::{Disk, DiskEntry};
 use dovetail_tests::sim::SimDisk;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,16 @@ use std::sync::Arc;
 crate::disk! {
     system: SYSTEM;
     #[ignore = "needs io_uring and direct I/O"]
-    direct: DIRECT;
+    direct: direct_where_it_starts();
+}
+
+/// The temporary folder of this machine may be on any file system.
+pub(crate) fn direct_where_it_starts() -> DiskEntry {
+    if is_ext4_or_xfs(&std::env::temp_dir()) {
+        DIRECT
+    } else {
+        SYSTEM
+    }
 }
 
 #[test]

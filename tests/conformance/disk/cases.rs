@@ -2,7 +2,9 @@
 
 use super::{Fixture, TestFolder};
 use crate::wait::Wait;
+use dovetail_aof::footer::find_end;
 use dovetail_seam::disk::{FileId, Open, Sync};
+use std::io::Read as _;
 use std::sync::{Arc, Mutex};
 
 pub(super) fn written_bytes_are_read_in_order<P: TestFolder>(fixture: &mut Fixture<P>) {
@@ -326,6 +328,7 @@ pub(super) fn deferred_writes_are_visible_at_once_and_survive_after_their_sync<P
 ) {
     let file = fixture.create("a", b"before");
     let mut expected = b"before".to_vec();
+    let key = fixture.disk().allow_footers(None);
     fixture.disk().defer_writes(file, true).unwrap();
 
     for piece in [&b"text"[..], &[0; 1500], b"zero at the end\0"] {
@@ -337,12 +340,19 @@ pub(super) fn deferred_writes_are_visible_at_once_and_survive_after_their_sync<P
         let end = fixture.synced_after_wake();
         assert_eq!((end.len, end.result), (expected.len() as u64, Ok(())));
     }
+
     fixture.folder_on_disk.reopen();
-    assert_eq!(fixture.contents("a"), expected);
+    let mut found = fixture.contents("a");
+    let read = |at: u64, into: &mut [u8]| (&found[at.try_into().unwrap()..]).read_exact(into);
+    if let Some(end) = key.and_then(|key| find_end(found.len() as u64, key, read).unwrap()) {
+        found.truncate(end.later.start.try_into().unwrap());
+    }
+    assert_eq!(found, expected);
 }
 
 pub(super) fn deferred_writes_survive_once_deferring_ends<P: TestFolder>(fixture: &mut Fixture<P>) {
     let file = fixture.create("a", b"");
+    fixture.disk().allow_footers(None);
     fixture.disk().defer_writes(file, true).unwrap();
     fixture.write(file, b"deferred");
     fixture.disk().defer_writes(file, false).unwrap();

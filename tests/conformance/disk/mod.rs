@@ -1,7 +1,7 @@
 //! Checks that a disk keeps the contract of the `Disk` trait.
 
 #[cfg(test)]
-mod built_in;
+pub(crate) mod built_in;
 mod cases;
 #[cfg(test)]
 mod space;

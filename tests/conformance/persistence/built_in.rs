@@ -2,7 +2,8 @@
 
 use super::fixture::Fixture;
 use super::{SimulatedFolder, SystemFolder, TestFolder, contract, example};
-use dovetail_backends::disk::{ChosenDisk, DIRECT};
+use crate::disk::built_in::direct_where_it_starts;
+use dovetail_backends::disk::ChosenDisk;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_seam::disk::Open;
@@ -36,7 +37,7 @@ fn no_backend_is_left_out() {
 struct DirectFolder(TempDir, SharedDisk);
 
 fn direct_disk() -> SharedDisk {
-    ChosenDisk::new(DIRECT).open(Arc::new(Waker::new().unwrap()))
+    ChosenDisk::new(direct_where_it_starts()).open(Arc::new(Waker::new().unwrap()))
 }
 
 impl TestFolder for DirectFolder {

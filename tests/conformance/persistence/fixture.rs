@@ -88,6 +88,7 @@ impl<P: TestFolder> Fixture<P> {
             timestamps: false,
             checksums: false,
             keeps_replaced_files: false,
+            drops_torn_tail: true,
             waiting_bytes_max: 256 << 20,
             parameters: ParameterValues::defaults(entry.parameters),
             snapshot_sync_bytes: Some(1 << 20),

@@ -171,6 +171,12 @@ pub fn has_io_threads() -> bool {
     env::var_os(IO_THREADS).is_some()
 }
 
+/// Whether each server uses a disk that the run has chosen.
+#[must_use]
+pub fn has_other_disk() -> bool {
+    env::var_os(DISK).is_some()
+}
+
 /// Whether each server compresses all its strings.
 #[must_use]
 pub fn compresses_all_strings() -> bool {

@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{
     aof_folder, await_child, await_field, await_no_child, field, manifest, start_in_dir,
+    with_plain_files,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::{Client, Launch, Setup, one_poller};
@@ -98,7 +99,7 @@ fn info_shows_the_progress_and_result_of_a_snapshot(setup: &Setup) -> Result<()>
 }
 
 fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
-    let mut server = setup.launch().option("appendonly", "yes").start()?;
+    let mut server = with_plain_files(setup.launch().option("appendonly", "yes")).start()?;
     let mut client = server.client()?;
     for (name, value) in [
         ("aof_enabled", "1"),

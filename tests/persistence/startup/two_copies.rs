@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_no_child, copy_with, last_increment, refused, start_in_dir, stop,
+    await_no_child, copy_with, last_increment, refused, start_in_dir, stop, with_plain_files,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
@@ -88,7 +88,7 @@ fn a_stale_aof_is_refused_and_both_choices_work(setup: &Setup) -> Result<()> {
 }
 
 fn an_aof_stays_stale_across_restarts_and_copies(setup: &Setup) -> Result<()> {
-    let dir = run(&logging(setup), &[OLD, "SAVE"])?;
+    let dir = run(&with_plain_files(logging(setup)), &[OLD, "SAVE"])?;
     let dir = run_in(&setup.launch(), dir, &[NEW, "BGSAVE"])?;
     let dir = run_in(&setup.launch(), dir, &["SAVE"])?;
     ensure!(kept(dir.path())?.is_empty());

@@ -5,26 +5,28 @@
 //!
 //! Shape: it changes only files whose writes may be [deferred](Disk::defer_writes). Their writes gather in a [`Tail`], which all
 //! handles can read, and a background sync hands them to the [`Writer`]. Each call that may block, such as a blocking sync or
-//! `close`, first *trims* the file to an ordinary one. After a crash, `open` finds the end of the data: see [`layout`].
+//! `close`, first *trims* the file to an ordinary one. After a crash, the AOF finds the end of the data by itself: see [`footer`].
 //! Invariant: it uses only what another crate can use.
 
-mod layout;
+mod space;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use super::{Layer, Layered, disk_call};
 use crate::lock;
-use crate::sys::aligned::ALIGNMENT;
-use crate::sys::file::bypass_cache;
+use crate::sys::entropy;
+use crate::sys::file::{bypass_cache, is_ext4_or_xfs, reserve};
 use crate::sys::file_ring::FileRing;
+use dovetail_aof::footer::{self, BLOCK_BYTES};
 use dovetail_seam::disk::{
-    Access, Disk, DiskEntry, DiskError, DiskResult, DiskSettings, FileId, FinishedSync, Open, Sync,
+    Access, Claim, Disk, DiskEntry, DiskError, DiskResult, DiskSettings, FileId, FinishedSync,
+    Open, Sync,
 };
 use dovetail_seam::parameters::Parameter;
 use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::{SystemError, Wake};
-use layout::{Space, in_memory};
+use space::in_memory;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io;
@@ -36,12 +38,15 @@ use writer::Writer;
 const AHEAD_KB: Parameter = Parameter::integer(
     "ahead-kb",
     1024,
-    8..=65536,
+    8..=(footer::GROWTH_BYTES_MAX >> 10) as u32,
     "the space that is zeroed at a time, in KiB",
 );
 
 /// If more bytes than this would wait for the device, they go to the page cache instead, and the caller waits for that.
 const DEFERRED_BYTES_MAX: usize = 64 << 20;
+
+const UNTESTED_FILE_SYSTEM: SystemError =
+    SystemError::unsupported("this disk works only on ext4 and XFS");
 
 /// The disk that `disk direct` selects.
 pub const DIRECT: DiskEntry = DiskEntry::new("direct", open)
@@ -50,34 +55,36 @@ pub const DIRECT: DiskEntry = DiskEntry::new("direct", open)
     .with_parameters(&[AHEAD_KB]);
 
 fn open(settings: DiskSettings) -> SharedDisk {
+    let ahead = u64::from(settings.parameters.get_integer(AHEAD_KB)) << 10;
     let direct = Direct {
         files: BTreeMap::new(),
         finished_syncs: VecDeque::new(),
         tails: Arc::default(),
         wake: settings.wake,
-        ahead: settings.parameters.get_integer(AHEAD_KB) as usize * 1024,
+        ahead: ahead.next_multiple_of(BLOCK_BYTES),
+        footer_key: None,
     };
     Layered::shared(direct, &settings.system)
 }
 
 /// Tries the kernel and the file system of `dir`.
 fn probe(dir: &Path) -> DiskResult<()> {
+    expect_tested_file_system(dir)?;
+
     let path = dir.join(format!("temp-{}.direct", std::process::id()));
     let tried = FileRing::<writer::Write>::open(writer::RING_ENTRIES).and_then(|_| {
         File::create(&path).map_err(|error| os_error("open", &error))?;
-        let grown = Space::grow(&open_direct(&path)?, 0, None, ALIGNMENT);
-        grown.map_err(|error| match error.raw_os_error() {
-            Some(libc::EOPNOTSUPP) => {
-                SystemError::unsupported("the file system has no extended attributes")
-            }
-            _ => os_error("pwrite", &error),
-        })
+        match reserve(&open_direct(&path)?, 0..BLOCK_BYTES) {
+            // Only ext2 and ext3 come here, which have the same magic number as ext4.
+            Err(cause) if cause.errno == libc::EOPNOTSUPP => Err(UNTESTED_FILE_SYSTEM),
+            reserved => reserved,
+        }
     });
     // The file is missing if the ring has failed.
     drop(fs::remove_file(&path));
 
     match tried {
-        // After a crash on a full disk, no other disk could load the AOF.
+        // A server starts on a full disk, and serves reads.
         Err(cause) if ![libc::ENOSPC, libc::EDQUOT].contains(&cause.errno) => {
             Err(error_at(dir, cause))
         }
@@ -85,24 +92,23 @@ fn probe(dir: &Path) -> DiskResult<()> {
     }
 }
 
+/// On Btrfs this disk saves nothing, and on F2FS some kernels complete its writes before they are durable.
+fn expect_tested_file_system(dir: &Path) -> DiskResult<()> {
+    if dir.exists() && !is_ext4_or_xfs(dir) {
+        return Err(error_at(dir, UNTESTED_FILE_SYSTEM));
+    }
+    Ok(())
+}
+
 /// The end of a file, where it differs from what the file system says.
 #[derive(Debug, Default)]
 struct Tail {
-    state: State,
+    /// Whether a handle has a [`Writer`] for the file. Otherwise the file is an ordinary one.
+    has_writer: bool,
     /// The length of the data in the file. It has no meaning for an ordinary file.
     start: u64,
     /// The deferred bytes that follow them.
     bytes: VecDeque<u8>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    #[default]
-    Ordinary,
-    /// A handle of this process has a [`Writer`] for the file.
-    Written,
-    /// Another process has left the file with a footer.
-    Untrimmed,
 }
 
 type SharedTail = Arc<Mutex<Tail>>;
@@ -126,7 +132,10 @@ struct Direct {
     /// All handles share it.
     tails: Arc<Mutex<Tails>>,
     wake: Arc<dyn Wake>,
-    ahead: usize,
+    /// The bytes that are zeroed at a time, in whole blocks.
+    ahead: u64,
+    /// `None` until the user of this handle has allowed footers. Without them, no write is deferred.
+    footer_key: Option<u64>,
 }
 
 impl Direct {
@@ -142,35 +151,16 @@ impl Direct {
         Ok(tail)
     }
 
-    /// Finds the end of a file that `below` has just opened. A file that is opened for writing is trimmed to it.
-    fn adopt(
-        &self,
-        below: &mut dyn Disk,
-        file: FileId,
-        path: &Path,
-        how: Open,
-    ) -> DiskResult<OpenFile> {
-        let shared = self.tail_of(path)?;
-        let mut tail = lock(&shared);
-        if tail.state != State::Written {
-            *tail = Tail::default();
-            match layout::find_end(below, file, path)? {
-                Some(len) if how == Open::Read => {
-                    (tail.state, tail.start) = (State::Untrimmed, len)
-                }
-                Some(len) => below.truncate(file, len)?,
-                None => {}
-            }
-        }
-        drop(tail);
-
+    /// The state of a file that has just been opened.
+    fn open_file(&self, path: &Path, how: Open) -> DiskResult<OpenFile> {
+        let tail = self.tail_of(path)?;
         let direct = match how {
             Open::Read => Err(SystemError::new("write", libc::EBADF)),
             _ => disk_call(|| open_direct(path)).map(Arc::new),
         };
         Ok(OpenFile {
             path: path.to_path_buf(),
-            tail: shared,
+            tail,
             direct,
             may_defer: false,
             writer: None,
@@ -218,7 +208,7 @@ impl Direct {
 impl OpenFile {
     /// Fails if another handle defers writes to this file.
     fn expect_no_writer(&self) -> DiskResult<()> {
-        if lock(&self.tail).state == State::Written {
+        if lock(&self.tail).has_writer {
             return Err(error_at(&self.path, SystemError::new("write", libc::EBUSY)));
         }
         Ok(())
@@ -233,6 +223,7 @@ impl Layer for Direct {
             tails: Arc::clone(&self.tails),
             wake: Arc::clone(&self.wake),
             ahead: self.ahead,
+            footer_key: None,
         }
     }
 
@@ -244,7 +235,7 @@ impl Layer for Direct {
         access: Access<'_>,
     ) -> DiskResult<FileId> {
         let file = below.open_with(path, how, access)?;
-        let open = self.adopt(below, file, path, how);
+        let open = self.open_file(path, how);
         self.files
             .insert(file, open.inspect_err(|_| below.close(file))?);
         Ok(file)
@@ -256,9 +247,7 @@ impl Layer for Direct {
         if let Some(open) = self.files.remove(&file)
             && open.writer.is_some()
         {
-            let mut tail = lock(&open.tail);
-            tail.state = State::Untrimmed;
-            tail.bytes.clear();
+            *lock(&open.tail) = Tail::default();
         }
         below.close(file);
     }
@@ -266,9 +255,7 @@ impl Layer for Direct {
     fn len(&mut self, below: &mut dyn Disk, file: FileId) -> DiskResult<u64> {
         // With the lock, no writer can add zeros to an ordinary file meanwhile.
         match self.files.get(&file).map(|open| lock(&open.tail)) {
-            Some(ref tail) if tail.state != State::Ordinary => {
-                Ok(tail.start + tail.bytes.len() as u64)
-            }
+            Some(ref tail) if tail.has_writer => Ok(tail.start + tail.bytes.len() as u64),
             _ => below.len(file),
         }
     }
@@ -285,9 +272,10 @@ impl Layer for Direct {
         };
 
         let mut tail = lock(&open.tail);
-        let start = match tail.state {
-            State::Ordinary => below.len(file)?,
-            State::Written | State::Untrimmed => tail.start,
+        let start = if tail.has_writer {
+            tail.start
+        } else {
+            below.len(file)?
         };
         let in_file = in_memory(start.saturating_sub(at)).min(into.len());
         let (from_file, from_tail) = into.split_at_mut(in_file);
@@ -305,24 +293,34 @@ impl Layer for Direct {
         let fits =
             |open: &OpenFile| lock(&open.tail).bytes.len() + bytes.len() <= DEFERRED_BYTES_MAX;
         let open = self.files.get_mut(&file);
-        let Some(open) = open.filter(|open| open.may_defer && fits(open)) else {
+        let open = open.filter(|open| open.may_defer && fits(open));
+        let Some((open, key)) = open.zip(self.footer_key) else {
             self.trim(below, file)?;
             return below.write(file, bytes);
         };
 
         if open.writer.is_none() && !bytes.is_empty() {
             open.expect_no_writer()?;
-            let start = below.len(file)?;
+            lock(&open.tail).start = below.len(file)?;
             let writer = open.direct.clone().and_then(|direct| {
                 let (tail, wake) = (Arc::clone(&open.tail), Arc::clone(&self.wake));
-                Writer::new(file, direct, tail, below.new_handle(), wake, self.ahead)
+                Writer::new(
+                    file,
+                    direct,
+                    tail,
+                    below.new_handle(),
+                    wake,
+                    self.ahead,
+                    key,
+                )
             });
             open.writer = Some(writer.map_err(|cause| error_at(&open.path, cause))?);
-            *lock(&open.tail) = Tail {
-                state: State::Written,
-                start,
-                bytes: VecDeque::new(),
-            };
+            lock(&open.tail).has_writer = true;
+        }
+
+        if let Some(writer) = &mut open.writer {
+            let reserved = writer.reserve(bytes.len());
+            reserved.map_err(|cause| error_at(&open.path, cause))?;
         }
         lock(&open.tail).bytes.extend(bytes);
         Ok(bytes.len())
@@ -351,6 +349,18 @@ impl Layer for Direct {
             return Ok(());
         }
         self.trim(below, file)
+    }
+
+    fn allow_footers(&mut self, _below: &mut dyn Disk, known_key: Option<u64>) -> Option<u64> {
+        self.footer_key = known_key.or_else(|| entropy::seed().ok());
+        self.footer_key
+    }
+
+    /// A second writer would overwrite this one's bytes, and trim the file to the length that it remembers.
+    fn claim_folder(&mut self, below: &mut dyn Disk, path: &Path, _: Claim) -> DiskResult<()> {
+        // The directory of the AOF may be a mount point or a link.
+        disk_call(|| expect_tested_file_system(path))?;
+        below.claim_folder(path, Claim::Exclusive)
     }
 
     fn buffer_memory(&self, below: &dyn Disk) -> usize {

@@ -1,10 +1,10 @@
 //! Crashes of the disk `direct`. The conformance suite checks the rest of its contract.
 
-use super::layout::KEY_ATTRIBUTE;
+use super::space::Space;
 use super::*;
 use crate::disk::ChosenDisk;
+use crate::sys::aligned::ALIGNMENT;
 use crate::sys::eventfd::Waker;
-use crate::sys::file::{ensure_number_attribute, number_attribute};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 const SECTOR: usize = 512;
 const AHEAD: usize = 16 << 10;
+const KEY: u64 = 7;
 
 /// A file with deferred writes, and all that was written to it.
 struct Log {
@@ -40,17 +41,24 @@ fn contents(disk: &mut dyn Disk, path: &Path) -> Vec<u8> {
 }
 
 impl Log {
-    fn new() -> Self {
+    /// `None` on a file system where this disk does not start, after checking that it says so.
+    fn new() -> Option<Self> {
         let (mut disk, folder) = (new_disk(), TempDir::new().unwrap());
+        if let Err(refusal) = probe(folder.path()) {
+            assert_eq!(refusal.cause, UNTESTED_FILE_SYSTEM);
+            return None;
+        }
+
+        disk.allow_footers(Some(KEY));
         let file = disk.open(&folder.path().join("log"), Open::CreateNew);
         let file = file.unwrap();
         disk.defer_writes(file, true).unwrap();
-        Self {
+        Some(Self {
             disk,
             file,
             written: Vec::new(),
             folder,
-        }
+        })
     }
 
     fn path(&self) -> PathBuf {
@@ -87,21 +95,21 @@ impl Log {
 
     /// Checks that a new process gets at least `confirmed` of the written bytes from `image`, and nothing else.
     fn check_recovery(&self, image: &[u8], confirmed: usize) {
-        let path = self.folder.path().join("crashed");
-        fs::write(&path, image).unwrap();
-        let key = number_attribute(&self.path(), KEY_ATTRIBUTE).unwrap();
-        ensure_number_attribute(&File::open(&path).unwrap(), KEY_ATTRIBUTE, key).unwrap();
-
-        let mut disk = new_disk();
-        let recovered = contents(&mut *disk, &path);
-        let len = recovered.len();
+        let end = end_of(image);
+        assert!(!end.is_damaged, "{end:?}");
+        let len = in_memory(end.later.start);
         assert!(len >= confirmed, "{len} of {confirmed} bytes");
-        assert!(self.written.starts_with(&recovered), "wrong bytes in {len}");
-        assert!(fs::read(&path).unwrap() == image, "a reader has changed it");
-
-        disk.open(&path, Open::Append).unwrap();
-        assert!(fs::read(&path).unwrap() == recovered, "it is not trimmed");
+        assert!(
+            self.written.starts_with(&image[..len]),
+            "wrong bytes in {len}"
+        );
     }
+}
+
+fn end_of(image: &[u8]) -> footer::DataEnd {
+    let read = |at: u64, mut into: &mut [u8]| io::Write::write(&mut into, &image[in_memory(at)..]);
+    let end = footer::find_end(image.len() as u64, KEY, |at, into| read(at, into).map(drop));
+    end.unwrap().expect("the file has a footer")
 }
 
 /// Text, bytes with a few zeros, or mostly zeros.
@@ -133,7 +141,8 @@ fn torn(before: &[u8], after: &[u8], unit: usize, random: &mut SmallRng) -> Vec<
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn torn_and_reordered_sectors_lose_no_confirmed_byte_and_invent_none() {
-    let (mut log, mut random) = (Log::new(), SmallRng::seed_from_u64(1));
+    let Some(mut log) = Log::new() else { return };
+    let mut random = SmallRng::seed_from_u64(1);
     log.write_durably(b"first");
 
     let mut growths = 0;
@@ -157,13 +166,14 @@ fn torn_and_reordered_sectors_lose_no_confirmed_byte_and_invent_none() {
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn a_crash_while_the_file_grows_does_not_take_the_old_footer_for_data() {
-    let mut log = Log::new();
+    let Some(mut log) = Log::new() else { return };
     log.write_durably(&[b'x'; AHEAD - 1]);
     let full = log.image();
 
-    let footer_at = Some(AHEAD as u64);
+    let zeros = AHEAD as u64..2 * AHEAD as u64;
     let file = open_direct(&log.path()).unwrap();
-    Space::grow(&file, AHEAD as u64 - 1, footer_at, AHEAD).unwrap();
+    let footer = footer::Footer::of_write(AHEAD as u64 - 1, &[], 0).to_bytes(KEY);
+    Space::grow(&file, AHEAD as u64 - 1, zeros, &footer).unwrap();
     let mut image = log.image();
     image[..full.len()].copy_from_slice(&full);
     log.check_recovery(&image, AHEAD - 1);
@@ -171,22 +181,21 @@ fn a_crash_while_the_file_grows_does_not_take_the_old_footer_for_data() {
 
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
-fn data_that_look_like_a_footer_stay_data() {
-    let mut other = Log::new();
-    other.write_durably(b"x");
-    let image = other.image();
+fn a_hole_before_the_last_writes_is_not_the_end() {
+    let Some(mut log) = Log::new() else { return };
+    for _ in 0..100 {
+        log.write_durably(&[b'x'; 100]);
+    }
 
-    let mut log = Log::new();
-    log.write_durably(b"a\0b");
-    log.write(&image[log.written.len()..]);
-    log.disk.close(log.file);
-    assert!(contents(&mut *new_disk(), &log.path()) == log.written);
+    let mut image = log.image();
+    image[12 * SECTOR..13 * SECTOR].fill(0);
+    assert_eq!(end_of(&image).later, 10_000..10_000);
 }
 
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn buffers_are_reported_until_the_file_is_trimmed() {
-    let mut log = Log::new();
+    let Some(mut log) = Log::new() else { return };
     log.write(&[b'x'; AHEAD]);
     assert!(log.disk.buffer_memory() >= AHEAD);
 
@@ -197,7 +206,7 @@ fn buffers_are_reported_until_the_file_is_trimmed() {
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn other_handles_read_deferred_bytes_but_cannot_change_the_file() {
-    let mut log = Log::new();
+    let Some(mut log) = Log::new() else { return };
     let mut other = log.disk.new_handle();
     log.write_durably(b"durable, ");
     log.write(b"deferred");
@@ -218,7 +227,7 @@ fn each_blocking_call_leaves_an_ordinary_file_and_reports_the_running_sync() {
         |log| log.disk.close(log.file),
     ];
     for call in calls {
-        let mut log = Log::new();
+        let Some(mut log) = Log::new() else { return };
         log.write_durably(b"durable, ");
         log.write(b"syncing, ");
         log.disk.start_sync(log.file, Sync::Data);
@@ -233,7 +242,7 @@ fn each_blocking_call_leaves_an_ordinary_file_and_reports_the_running_sync() {
 #[test]
 #[ignore = "needs io_uring and direct I/O"]
 fn a_trimmed_file_is_written_directly_again() {
-    let mut log = Log::new();
+    let Some(mut log) = Log::new() else { return };
     log.write(b"\0through the page cache\0");
     log.disk.sync(log.file, Sync::Data).unwrap();
     log.write_durably(&[b'x'; 3 * AHEAD]);
@@ -244,8 +253,20 @@ fn a_trimmed_file_is_written_directly_again() {
 }
 
 #[test]
-fn zeros_at_the_end_of_an_ordinary_file_are_data() {
-    let log = Log::new();
-    fs::write(log.path(), [0; 3 * ALIGNMENT]).unwrap();
-    assert_eq!(contents(&mut *new_disk(), &log.path()).len(), 3 * ALIGNMENT);
+fn no_write_is_deferred_unless_footers_are_allowed() {
+    let (mut disk, folder) = (new_disk(), TempDir::new().unwrap());
+    let path = folder.path().join("log");
+    let file = disk.open(&path, Open::CreateNew).unwrap();
+    disk.defer_writes(file, true).unwrap();
+
+    disk.write(file, b"data").unwrap();
+    assert_eq!(fs::read(path).unwrap(), b"data");
+}
+
+#[test]
+fn other_file_systems_are_refused() {
+    let in_memory = Path::new("/dev");
+    assert_eq!(probe(in_memory).unwrap_err().cause, UNTESTED_FILE_SYSTEM);
+    let refusal = new_disk().claim_folder(in_memory, Claim::Shared);
+    assert_eq!(refusal.unwrap_err().cause, UNTESTED_FILE_SYSTEM);
 }

@@ -3,11 +3,14 @@
 //! Shape: one step runs at a time. It is a write through the ring, or, when the zeroed space has run out, a job on a thread
 //! that adds more. [`Writer::advance`] collects a finished step and starts the next.
 
-use super::layout::{Footer, Space};
+use super::space::{Space, in_memory, make_durable};
 use super::{SharedTail, os_error};
+use crate::disk::disk_call;
 use crate::lock;
 use crate::sys::aligned::AlignedBytes;
+use crate::sys::file::reserve;
 use crate::sys::file_ring::{FileRing, Transfer, Transferable};
+use dovetail_aof::footer::{BLOCK_BYTES, Footer};
 use dovetail_seam::disk::{Disk, FileId, FinishedSync};
 use dovetail_seam::poller::{SystemError, Wake};
 use std::collections::VecDeque;
@@ -20,6 +23,8 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 pub(super) const RING_ENTRIES: u32 = 2;
 /// The most bytes of one write. The event loop copies them, and the kernel pins their pages.
 const WRITE_BYTES_MAX: usize = 1 << 20;
+/// At least one of this many writes updates the footer. Only among the later ones can damage look like a torn write.
+const WRITES_PER_FOOTER: u32 = 32;
 
 /// Whole sectors on their way to the device.
 #[derive(Debug)]
@@ -60,7 +65,13 @@ pub(super) struct Writer {
     /// Its thread zeroes the space.
     jobs: Box<dyn Disk + Send>,
     wake: Arc<dyn Wake>,
-    ahead: usize,
+    ahead: u64,
+    footer_key: u64,
+    writes_since_footer: u32,
+    /// The length of the file at the last successful sync, or before the first write.
+    synced_len: u64,
+    /// The footer can move up to this offset without taking more space from the file system.
+    reserved: u64,
     /// `None` while the file is still an ordinary one.
     space: Option<Space>,
     step: Step,
@@ -76,11 +87,14 @@ impl Writer {
         tail: SharedTail,
         jobs: Box<dyn Disk + Send>,
         wake: Arc<dyn Wake>,
-        ahead: usize,
+        ahead: u64,
+        footer_key: u64,
     ) -> Result<Self, SystemError> {
         let no_eventfd = SystemError::unsupported("io_uring cannot wake this event loop");
         let ring = FileRing::open(RING_ENTRIES)?;
         ring.signal_on(wake.eventfd().ok_or(no_eventfd)?)?;
+
+        let synced_len = lock(&tail).start;
         Ok(Self {
             id,
             file,
@@ -89,6 +103,10 @@ impl Writer {
             jobs,
             wake,
             ahead,
+            footer_key,
+            writes_since_footer: 0,
+            synced_len,
+            reserved: 0,
             space: None,
             step: Step::Idle,
             syncs: VecDeque::new(),
@@ -100,11 +118,33 @@ impl Writer {
     pub(super) fn memory(&self) -> usize {
         let in_step = match self.step {
             Step::Idle => 0,
-            Step::Growing(_) => self.ahead,
+            Step::Growing(_) => in_memory(self.ahead),
             Step::Writing { memory, .. } => memory,
         };
         let spare = self.spare_buffers.iter().map(|buffer| buffer.len());
         lock(&self.tail).bytes.capacity() + in_step + spare.sum::<usize>()
+    }
+
+    /// Reserves the blocks for `len` more bytes. A full disk then fails a write, which its caller can repeat, and not a sync.
+    pub(super) fn reserve(&mut self, len: usize) -> Result<(), SystemError> {
+        let tail = lock(&self.tail);
+        let (start, end) = (tail.start, tail.start + (tail.bytes.len() + len) as u64);
+        drop(tail);
+        if end < self.reserved {
+            return Ok(());
+        }
+
+        let from = self.reserved.max(start.next_multiple_of(BLOCK_BYTES));
+        let needed = (end + 1)
+            .next_multiple_of(BLOCK_BYTES)
+            .max(from + BLOCK_BYTES);
+        let wanted = from + (needed - from).next_multiple_of(self.ahead);
+        let up_to = |footer_at: u64| {
+            let blocks = from..footer_at + BLOCK_BYTES;
+            disk_call(|| reserve(&self.file, blocks)).map(|()| footer_at)
+        };
+        self.reserved = up_to(wanted).or_else(|_| up_to(needed))?;
+        Ok(())
     }
 
     /// Asks for all bytes so far to become durable.
@@ -164,6 +204,9 @@ impl Writer {
         let durable = lock(&self.tail).start;
         let is_decided = |len: &mut u64| *len <= durable || result.is_err();
         while let Some(len) = self.syncs.pop_front_if(is_decided) {
+            if result.is_ok() {
+                self.synced_len = len;
+            }
             let file = self.id;
             finished.push_back(FinishedSync { file, len, result });
         }
@@ -222,15 +265,8 @@ impl Writer {
         let mut tail = lock(&self.tail);
         let start = tail.start;
         let Some(space) = self.space.as_ref().filter(|space| space.room(start) > 0) else {
-            let old_footer = self.space.as_ref().map(|space| space.footer_at);
-            let (file, ahead) = (Arc::clone(&self.file), self.ahead);
-            let (sender, receiver) = mpsc::channel();
-            self.jobs.start_job(Box::new(move || {
-                let grown = Space::grow(&file, start, old_footer, ahead);
-                // Sending fails only if the writer was dropped, and then it needs no result.
-                drop(sender.send(grown.map_err(|error| os_error("pwrite", &error))));
-            }));
-            return Step::Growing(receiver);
+            drop(tail);
+            return self.start_growth(start);
         };
 
         let len = tail.bytes.len().min(space.room(start)).min(WRITE_BYTES_MAX);
@@ -252,12 +288,11 @@ impl Writer {
 
         let partial = &space.partial_sector;
         write(start - partial.len() as u64, partial, data);
-        if data.contains(&0) {
-            write(
-                space.footer_at,
-                &Footer::of_write(start, data).to_bytes(space.key),
-                &[],
-            );
+        self.writes_since_footer += 1;
+        if data.contains(&0) || self.writes_since_footer == WRITES_PER_FOOTER {
+            let footer = Footer::of_write(start, data, self.synced_len);
+            write(space.footer_at, &footer.to_bytes(self.footer_key), &[]);
+            self.writes_since_footer = 0;
         }
         Step::Writing {
             len,
@@ -265,6 +300,27 @@ impl Writer {
             memory,
             result: Ok(()),
         }
+    }
+
+    /// Starts the job that zeroes more space behind `len` bytes of data.
+    fn start_growth(&mut self, len: u64) -> Step {
+        let old_footer = self.space.as_ref().map(|space| space.footer_at);
+        let zeros_at = old_footer.unwrap_or(len.next_multiple_of(BLOCK_BYTES));
+        let zeros = zeros_at..self.reserved.min(zeros_at + self.ahead);
+        let footer = Footer::of_write(len, &[], self.synced_len).to_bytes(self.footer_key);
+
+        let file = Arc::clone(&self.file);
+        let (sender, receiver) = mpsc::channel();
+        self.jobs.start_job(Box::new(move || {
+            let prepared = match old_footer {
+                Some(_) => Ok(()),
+                None => make_durable(&file, len),
+            };
+            let grown = prepared.and_then(|()| Space::grow(&file, len, zeros, &footer));
+            // Sending fails only if the writer was dropped, and then it needs no result.
+            drop(sender.send(grown.map_err(|error| os_error("pwrite", &error))));
+        }));
+        Step::Growing(receiver)
     }
 }
 

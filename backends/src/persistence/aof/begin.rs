@@ -3,6 +3,7 @@
 use super::super::files::Files;
 use super::super::folder::Folder;
 use super::super::rdb;
+use super::recover::{await_claim, recover_last_file};
 use super::rewrite::create_temporary_increment;
 use super::writer::Increment;
 use dovetail_aof::{ChecksumWriter, Manifest};
@@ -34,10 +35,19 @@ pub(super) struct Opened {
 }
 
 impl Opener<'_> {
-    /// Returns the files to load at startup: the AOF files, or else the snapshot.
-    pub(super) fn find_stored(&mut self) -> PersistResult<StoredFiles> {
-        let mut notes = Vec::new();
+    /// Like [`Self::find_stored`], but first undoes what a crash has done to the last file.
+    pub(super) fn find_after_crash(&mut self) -> PersistResult<StoredFiles> {
+        await_claim(&self.folder)?;
         self.folder.load()?;
+        let note = recover_last_file(&self.files, &self.folder, self.settings)?;
+        let mut stored = self.find_stored()?;
+        stored.notes.extend(note);
+        Ok(stored)
+    }
+
+    /// Returns the files to load at startup: the AOF files, or else the snapshot. The directory must be loaded.
+    fn find_stored(&mut self) -> PersistResult<StoredFiles> {
+        let mut notes = Vec::new();
         let adopted = if self.folder.has_aof() {
             self.folder.finish_adoption()?
         } else {
@@ -85,6 +95,9 @@ impl Opener<'_> {
         end: AofEnd,
         empty_snapshot: &[u8],
     ) -> PersistResult<Opened> {
+        // The directory is claimed first, because another server may have created it since the files were found.
+        self.folder.make()?;
+        self.folder.load()?;
         let stored = self.find_stored()?;
         if let Some(loaded) = loaded {
             expect_same(&loaded, &stored.files, &self.folder)?;
@@ -98,7 +111,6 @@ impl Opener<'_> {
 
     /// Opens an existing AOF, to append to its last incremental file.
     fn resume(mut self, end: AofEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
-        self.folder.make()?;
         // Sync the files before appending: a killed process may have left their data only in the page cache.
         for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
             self.files.sync_file(&part.path)?;
@@ -151,10 +163,12 @@ impl Opener<'_> {
     /// Writes `manifest` durably. `increment` is the last file that it lists.
     fn list(
         &mut self,
-        manifest: Manifest,
+        mut manifest: Manifest,
         increment: Increment,
         earlier_bytes: u64,
     ) -> PersistResult<Opened> {
+        manifest.footer_key = self.folder.allow_footers(&self.files);
+
         // Sync even if the manifest is unchanged: the last process may have died between renaming it and syncing the
         // directory.
         let mut listed = self.folder.sync_names();
@@ -179,7 +193,6 @@ impl Opener<'_> {
         snapshot: Option<&StoredFile>,
         empty_snapshot: &[u8],
     ) -> PersistResult<Opened> {
-        self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers();
         // The sequence numbers begin again, so files that an earlier AOF has kept for replicas must go.
@@ -205,8 +218,10 @@ impl Opener<'_> {
 
     /// Starts an AOF while the server runs. The old files stay until the first rewrite has finished.
     pub(super) fn start_live(mut self) -> PersistResult<Opened> {
-        self.folder.load()?;
         self.folder.make()?;
+        self.folder.load()?;
+        let footer_key = self.folder.allow_footers(&self.files);
+        self.folder.set_footer_key(footer_key);
         Ok(Opened {
             increment: create_temporary_increment(&self.files, &self.folder)?,
             files: self.files,

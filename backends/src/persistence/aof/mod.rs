@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `begin` | finds and opens the AOF at startup, or starts one while the server runs |
+//! | `recover` | prepares the last file for loading |
 //! | `open_aof` | decides when to write, sync and rewrite |
 //! | `writer` | appends batches to the last file, and retries after a failed write |
 //! | `syncs` | knows which part of the AOF survives a power loss |
@@ -14,9 +15,12 @@
 
 mod begin;
 mod open_aof;
+mod recover;
 mod rewrite;
 mod syncs;
 mod writer;
+
+pub use recover::expect_trimmable;
 
 use super::files::Files;
 use super::folder::Folder;
@@ -75,7 +79,7 @@ impl Persistence for Log {
             return Ok(StoredFiles { files, notes });
         }
         let mut opener = self.opener();
-        let stored = opener.find_stored()?;
+        let stored = opener.find_after_crash()?;
         opener.folder.verify_checksums()?;
         self.loaded_files = Some(stored.files.clone());
         Ok(stored)

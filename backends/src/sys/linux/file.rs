@@ -2,10 +2,14 @@
 
 use crate::sys::direct::IoMode;
 use crate::sys::file::sync_data;
-use crate::sys::{checked, failed};
+use crate::sys::{checked, failed, retry_interrupted};
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{Advice, FsWord, OFlags, fadvise, fcntl_getfl, fcntl_setfl, statfs};
+use rustix::fs::{
+    Advice, FallocateFlags, FsWord, OFlags, fadvise, fallocate, fcntl_getfl, fcntl_setfl, statfs,
+};
+use rustix::process::{Resource, getrlimit};
 use std::fs::File;
+use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
@@ -17,6 +21,31 @@ pub(crate) fn is_in_memory(path: &Path) -> bool {
     // The type of the constant in `libc` depends on the C library.
     const TMPFS_MAGIC: FsWord = 0x0102_1994;
     statfs(path).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC)
+}
+
+/// Whether `path` is on XFS, or on ext4 or one of its predecessors.
+#[must_use]
+pub fn is_ext4_or_xfs(path: &Path) -> bool {
+    const EXT4_MAGIC: FsWord = 0xEF53;
+    const XFS_MAGIC: FsWord = 0x5846_5342;
+    statfs(path).is_ok_and(|stats| [EXT4_MAGIC, XFS_MAGIC].contains(&stats.f_type))
+}
+
+/// Allocates the blocks for a `range` of bytes, without changing the length of the file.
+///
+/// # Errors
+/// When the file system is full or cannot do that, or if the file may not grow so far.
+pub fn reserve(file: &File, range: Range<u64>) -> Result<(), SystemError> {
+    // The kernel would apply this limit only to the later write.
+    if getrlimit(Resource::Fsize)
+        .current
+        .is_some_and(|limit| range.end > limit)
+    {
+        return Err(SystemError::new("fallocate", libc::EFBIG));
+    }
+
+    let (flags, len) = (FallocateFlags::KEEP_SIZE, range.end - range.start);
+    retry_interrupted(|| fallocate(file, flags, range.start, len).map_err(failed("fallocate")))
 }
 
 /// Waits for the file's pages that are being written to the disk, and starts to write all other changed ones. Where

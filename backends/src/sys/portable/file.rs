@@ -5,6 +5,7 @@ use crate::sys::{NEEDS_LINUX, failed};
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{OFlags, fcntl_setfl, fsync};
 use std::fs::File;
+use std::ops::Range;
 use std::path::Path;
 
 /// The access mode of a file that is only kept open.
@@ -13,6 +14,20 @@ pub(crate) const KEEP: OFlags = OFlags::RDONLY;
 /// There is no portable way to recognize a file system in memory.
 pub(crate) fn is_in_memory(_path: &Path) -> bool {
     false
+}
+
+/// Only Linux has these file systems.
+#[must_use]
+pub fn is_ext4_or_xfs(_path: &Path) -> bool {
+    false
+}
+
+/// Refuses to allocate blocks in advance.
+///
+/// # Errors
+/// Always.
+pub fn reserve(_file: &File, _range: Range<u64>) -> Result<(), SystemError> {
+    Err(NEEDS_LINUX)
 }
 
 /// Writes the file's changed pages. On macOS this does not flush the drive's cache, unlike the slower `File::sync_data`.

@@ -130,9 +130,9 @@ group! {
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
         /// How files reach the disk. `system` uses the page cache and `fdatasync`, as Redis does. `direct` needs
-        /// Linux with `io_uring`, and changes only the AOF under `appendfsync always`: it zeroes space ahead and
-        /// overwrites it with direct I/O, which takes less CPU time and writes far fewer bytes. After a crash, only
-        /// a server with `disk direct` can load that AOF, until it has started once.
+        /// Linux with `io_uring`, and ext4 or XFS. It changes only the AOF under `appendfsync always`: it zeroes space
+        /// ahead and overwrites it with direct I/O, which takes less CPU time and writes far fewer bytes. It shares
+        /// `appenddirname` with no other server. After a crash, Redis loads that AOF only after `dovetail-check --fix`.
         disk: BackendName = "system".into(),
         "disk", Kind::Backend(Selector::Disk), StartOnly, Live;
 

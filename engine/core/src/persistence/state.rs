@@ -774,6 +774,7 @@ pub(super) fn settings(entry: &PersistenceEntry, config: &Config, pid: u32) -> S
         timestamps: directives.aof_timestamp_enabled || directives.history_retention.0.is_some(),
         checksums: directives.aof_checksum,
         keeps_replaced_files: directives.aof_disable_auto_gc,
+        drops_torn_tail: directives.aof_load_truncated,
         snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
         base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
         waiting_bytes_max: config.fit_buffer(AOF_BUFFER_BYTES),

@@ -3,7 +3,8 @@
 use crate::disk::DiskError;
 use crate::error::{ErrorKind, SeamError};
 use std::fmt;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 /// Why the dataset cannot be loaded or stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,12 @@ pub enum PersistError {
     Truncated(PathBuf, u64),
     /// The file at this path belongs to a hot backup, and lacks the length or the checksum that the manifest gives it.
     DamagedBackup(PathBuf),
+    /// The footer of the AOF file at this path proves that these bytes begin with damage, and contain confirmed writes.
+    DamagedWrite(PathBuf, Range<u64>),
+    /// The AOF file at this path has a footer, and its data end with these bytes of a torn write, which may not be dropped.
+    TornWrite(PathBuf, Range<u64>),
+    /// Another server uses the AOF in this directory, and one of the two cannot share it.
+    InUse(PathBuf),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
     /// The backend was asked for a base file, but has no AOF.
@@ -40,7 +47,10 @@ impl PersistError {
             | Self::NoManifest(..)
             | Self::Truncated(..)
             | Self::DamagedBackup(_)
+            | Self::DamagedWrite(..)
+            | Self::TornWrite(..)
             | Self::Changed(_) => ErrorKind::Damaged,
+            Self::InUse(_) => ErrorKind::Locked,
             Self::NoLog | Self::NoPersistence => ErrorKind::Unsupported,
         }
     }
@@ -83,6 +93,26 @@ impl fmt::Display for PersistError {
                 "{} does not match its checksum in the manifest, so this hot backup is damaged. Restore another copy",
                 path.display()
             ),
+            Self::DamagedWrite(path, bytes) => write!(
+                out,
+                "a confirmed write at byte {at} has changed, or the file was copied while its server ran. Restore a backup, or \
+                 promote a replica. To start without that write and all later ones, which are {} bytes, keep a copy of the file, and run: truncate -s {at} {}",
+                bytes.end - bytes.start,
+                shell_word(path),
+                at = bytes.start
+            ),
+            Self::TornWrite(path, bytes) => write!(
+                out,
+                "the AOF ends with {} bytes of an incomplete write. To drop them, set aof-load-truncated to yes, or run: \
+                 dovetail-check --fix {}",
+                bytes.end - bytes.start,
+                shell_word(path)
+            ),
+            Self::InUse(folder) => write!(
+                out,
+                "{} is in use by another server, and a server with `disk direct` cannot share its AOF. Stop the other server first",
+                folder.display()
+            ),
             Self::Changed(path) => {
                 write!(out, "{} has changed since it was loaded", path.display())
             }
@@ -90,6 +120,11 @@ impl fmt::Display for PersistError {
             Self::NoPersistence => out.write_str("this server runs without persistence"),
         }
     }
+}
+
+/// A path as one word of a command that an operator can paste.
+fn shell_word(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }
 
 impl std::error::Error for PersistError {

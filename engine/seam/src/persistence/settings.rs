@@ -29,6 +29,8 @@ pub struct Settings {
     pub checksums: bool,
     /// Keeps the AOF files that a rewrite has replaced, instead of removing them (`aof-disable-auto-gc`).
     pub keeps_replaced_files: bool,
+    /// Whether a start may drop an incomplete write at the end of the AOF (`aof-load-truncated`).
+    pub drops_torn_tail: bool,
     /// Write a snapshot back to the disk each time this many bytes were written.
     pub snapshot_sync_bytes: Option<u64>,
     /// Write the base file of the AOF back to the disk each time this many bytes were written.

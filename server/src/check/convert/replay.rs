@@ -9,11 +9,11 @@ use super::{ConvertError, Request};
 use crate::check::manifest_at;
 use crate::checkpoint::store_for;
 use crate::folder::read_manifest;
+use crate::preallocated;
 use crate::report::Unreadable;
 use crate::source::SourceFile;
 use dovetail_aof::Manifest;
-use dovetail_backends::disk::SystemDisk;
-use dovetail_backends::persistence::files_in_manifest;
+use dovetail_backends::persistence::{expect_trimmable, files_in_manifest};
 use dovetail_backends::sys::clock;
 use dovetail_base::Now;
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
@@ -30,11 +30,9 @@ use dovetail_seam::persistence::{
     Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use dovetail_server::Backends;
-use std::cell::RefCell;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 /// A path that never exists, by convention.
 const NO_DIRECTORY: &str = "/nonexistent/dovetail-check";
@@ -110,7 +108,7 @@ pub(crate) fn begin_replay(
     }
 
     // The engine differs from that of a server only in the two parts that would change files.
-    let disk = Rc::new(RefCell::new(SystemDisk::new()));
+    let disk = preallocated::disk_without_space();
     let of_server = Backends::default().engine_options(config, host, disk);
     let options = EngineOptions {
         cold,
@@ -205,10 +203,20 @@ impl Persistence for ReadOnlyLog {
     }
 
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
-        Ok(StoredFiles {
-            files: files_of(&self.disk, &self.settings)?,
-            notes: Vec::new(),
-        })
+        let mut files = files_of(&self.disk, &self.settings)?;
+
+        // The engine sees only the intact data of a file with preallocated space.
+        if let Some(last) = files.last_mut()
+            && let Some(found) = SourceFile::open(&last.path)
+                .ok()
+                .and_then(|it| it.preallocated())
+        {
+            last.len = found.end.later.end;
+            let disk = &mut *self.disk.borrow_mut();
+            expect_trimmable(disk, &last.path, found.end, &self.settings)?;
+        }
+        let notes = Vec::new();
+        Ok(StoredFiles { files, notes })
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {

@@ -1,0 +1,125 @@
+//! Prepares the last file of an AOF for loading, after a crash of the server that wrote it.
+
+use super::super::files::Files;
+use super::super::folder::Folder;
+use dovetail_aof::Reader;
+use dovetail_aof::footer::DataEnd;
+use dovetail_seam::disk::{Disk, DiskResult, FileId, Open};
+use dovetail_seam::persistence::{PersistError, PersistResult, Settings};
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// A killed server keeps its claim until the kernel has freed its memory.
+const CLAIM_PATIENCE: Duration = Duration::from_secs(5);
+const CLAIM_RETRY_AFTER: Duration = Duration::from_millis(10);
+
+/// A failed fsync stops the writes, so the bytes that it has lost are near the end. Reading more from the device would slow
+/// down every restart.
+const VERIFIED_BYTES: u64 = 16 << 20;
+
+/// Claims the directory, and waits a little if another server has it.
+pub(super) fn await_claim(folder: &Folder) -> PersistResult<()> {
+    let deadline = Instant::now() + CLAIM_PATIENCE;
+    loop {
+        match folder.claim() {
+            Err(PersistError::InUse(_)) if Instant::now() < deadline => {
+                thread::sleep(CLAIM_RETRY_AFTER);
+            }
+            claimed => return claimed,
+        }
+    }
+}
+
+/// Leaves an ordinary file, all of which is on the device. Returns a note for the log if it had to trim the file.
+pub(super) fn recover_last_file(
+    files: &Files,
+    folder: &Folder,
+    settings: &Settings,
+) -> PersistResult<Option<String>> {
+    let Some(path) = folder.last_increment() else {
+        return Ok(None);
+    };
+    let Some(size) = files.len_of(&path)? else {
+        return Ok(None);
+    };
+    let Some(end) = folder.data_end(&path)? else {
+        // If the server appended behind bytes that only the cache has, the next reboot would reveal a hole before confirmed writes.
+        let from = size.saturating_sub(VERIFIED_BYTES);
+        files.disk().rewrite_lost_bytes(&path, from)?;
+        return Ok(None);
+    };
+    expect_trimmable(&mut **files.disk(), &path, end.clone(), settings)?;
+
+    let len = end.later.start;
+    let is_linked = files.disk().is_linked(&path);
+    if is_linked {
+        // Under its other name, the file may belong to a running server.
+        let copy = folder.temporary_increment();
+        files.copy_start(&path, &copy, len)?;
+        files.rename(&copy, &path)?;
+    } else {
+        // This also waits for a write that the killed server has left in flight, which could otherwise land among later ones.
+        files.cut(&path, len)?;
+    }
+
+    let dropped = match end.later.end - len {
+        0 => "no data".to_owned(),
+        bytes => format!("{bytes} bytes of an incomplete write"),
+    };
+    Ok(Some(format!(
+        "{} ends with space that `disk direct` had preallocated: trimming it at byte {len}, which drops {dropped}",
+        path.display()
+    )))
+}
+
+/// Checks that a start may drop whatever follows the complete records of the file at `path`, whose footer has given this `end`.
+/// It parses the whole file, because the footer is gone when the loader gets there.
+///
+/// # Errors
+/// If confirmed writes follow, or a torn one that `settings` do not allow to drop. Also those of the disk.
+pub fn expect_trimmable(
+    disk: &mut dyn Disk,
+    path: &Path,
+    mut end: DataEnd,
+    settings: &Settings,
+) -> PersistResult<()> {
+    let file = disk.open(path, Open::Read)?;
+    let reader = skip_records(disk, file, end.later.start);
+    disk.close(file);
+    if let Some(reader) = reader? {
+        end.note_last_record(&reader);
+    }
+
+    if end.is_damaged {
+        Err(PersistError::DamagedWrite(path.to_path_buf(), end.later))
+    } else if end.later.is_empty() || settings.drops_torn_tail {
+        Ok(())
+    } else {
+        Err(PersistError::TornWrite(path.to_path_buf(), end.later))
+    }
+}
+
+/// Parses the first `len` bytes of `file`. `None` if one of its records is malformed, which the loader reports.
+fn skip_records(disk: &mut dyn Disk, file: FileId, len: u64) -> DiskResult<Option<Reader>> {
+    let mut reader = Reader::new(0).with_file_len(len);
+    let mut at = 0;
+    loop {
+        match reader.next_item() {
+            Ok(Some(_)) => continue,
+            Ok(None) => {}
+            Err(_) => return Ok(None),
+        }
+
+        let room = reader.room();
+        let wanted = room
+            .len()
+            .min(usize::try_from(len - at).unwrap_or(usize::MAX));
+        let got = disk.read(file, at, &mut room[..wanted])?;
+        if got == 0 {
+            return Ok(Some(reader));
+        }
+        reader.mark_filled(got);
+        at += got as u64;
+    }
+}
