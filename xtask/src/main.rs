@@ -25,6 +25,7 @@ mod package;
 mod peers;
 mod peers_with_modules;
 mod portable;
+mod power_cut;
 mod programs;
 mod python;
 mod redis;
@@ -121,6 +122,14 @@ enum Task {
     #[command(disable_help_flag = true)]
     Verdicts {
         /// Options for tests/verdicts/compare.py, such as --help
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
+    /// Cut the power below a real file system, and check what a server has kept (needs root). This builds no server: it tests
+    /// the command that you give it, or the server in target/release.
+    #[command(disable_help_flag = true)]
+    PowerCut {
+        /// A server with its directives, in quotes, and options such as --help
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
@@ -223,6 +232,7 @@ fn run(task: Task) -> Result<()> {
         Task::FakeredisProjects => fakeredis_projects::test(&workspace),
         Task::AdvisedApplications => advised_applications::test(&workspace),
         Task::Verdicts { options } => verdicts::test(&workspace, &options),
+        Task::PowerCut { options } => power_cut::run(&options),
         Task::Containers { options } => containers::test(&workspace, &options),
         Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),

@@ -11,6 +11,8 @@ pub(crate) enum Program {
     CargoAsRoot,
     /// The same cargo, for tests that also create memory cgroups and loop devices. Without those, the suite is not run.
     CargoWithCgroups,
+    /// The same cargo, for tests that serve a loop device through FUSE. Without those, the suite is not run.
+    CargoWithFuse,
     /// This program.
     Xtask,
     /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
@@ -169,7 +171,8 @@ macro_rules! tools {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
 " --package dovetail-simulator --package dovetail-cdc --package dovetail-log",
-" --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
+" --package dovetail-tests --package dovetail-testkit --package dovetail-history",
+" --package dovetail-power-cut --package xtask")
     };
 }
 
@@ -239,6 +242,10 @@ const OPERATIONS: &str =
 /// The question of the suites that limit the memory and the disk of both servers.
 const SMALL_MACHINE: &str =
     "is a container or a disk that is large enough for Redis large enough for Dovetail?";
+
+/// The question of the suites that cut the power below a file system.
+const POWER_CUT: &str =
+    "after a power failure, does a server start by itself, with every write that it had confirmed?";
 
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
@@ -486,6 +493,13 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(CargoWithCgroups, test_optimized!(), "--test small-machine -- --ignored"),
     )
     .needs(SERVERS),
+    suite(
+        "short-power-cut",
+        POWER_CUT,
+        one!(CargoWithFuse, "run --package dovetail-power-cut -- --short"),
+    )
+    .needs(&["build"])
+    .waits(),
     suite("spilled", SPILLED, targets!("commands", "types", "search"))
         .tiered("log")
         .needs(SERVERS)
@@ -729,6 +743,15 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
     )
     .needs(&["setup"])
+    .long(),
+    suite(
+        "power-cut",
+        POWER_CUT,
+        &[
+            (Program::CargoWithFuse, "build --release"),
+            (Program::CargoWithFuse, "run --package dovetail-power-cut"),
+        ],
+    )
     .long(),
     // It measures times, so it comes after the suites that build.
     suite(

@@ -240,7 +240,10 @@ impl<'a> Runner<'a> {
 
     fn command(&self, (program, words): &Line) -> Result<Command> {
         let mut command = match program {
-            Program::Cargo | Program::CargoAsRoot | Program::CargoWithCgroups => cargo(),
+            Program::Cargo
+            | Program::CargoAsRoot
+            | Program::CargoWithCgroups
+            | Program::CargoWithFuse => cargo(),
             Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
             Program::Sanitizer => self.nightly("-Zsanitizer=address"),
             Program::LeakySanitizer => {
@@ -323,21 +326,33 @@ fn may_mount() -> bool {
 
 /// What this machine lacks to give a server a memory limit and a small disk.
 fn missing_for_cgroups() -> Option<&'static str> {
-    let is_writable = |file: &str| File::options().write(true).open(file).is_ok();
     let controllers = fs::read_to_string("/sys/fs/cgroup/cgroup.subtree_control");
     let has_version_1 = is_writable("/sys/fs/cgroup/memory/cgroup.procs");
     let has_version_2 = is_writable("/sys/fs/cgroup/cgroup.procs")
         && controllers.is_ok_and(|names| names.contains("memory"));
 
+    let has_cgroups = has_version_1 || has_version_2;
+    missing_for_loop_devices().or((!has_cgroups).then_some("no writable memory cgroup"))
+}
+
+/// What this machine lacks to record the requests of a loop device.
+fn missing_for_fuse() -> Option<&'static str> {
+    missing_for_loop_devices().or((!is_writable("/dev/fuse")).then_some("no /dev/fuse"))
+}
+
+/// What this machine lacks to mount a new file system on a loop device.
+fn missing_for_loop_devices() -> Option<&'static str> {
     if !may_mount() {
         Some("no right to mount")
-    } else if !has_version_1 && !has_version_2 {
-        Some("no writable memory cgroup")
     } else if !is_writable("/dev/loop-control") || !is_installed("mkfs.ext4") {
         Some("no loop devices, or no mkfs.ext4")
     } else {
         None
     }
+}
+
+fn is_writable(file: &str) -> bool {
+    File::options().write(true).open(file).is_ok()
 }
 
 /// What a program needs and this machine does not have.
@@ -346,6 +361,7 @@ fn missing(program: Program) -> Option<String> {
         Program::Cargo | Program::Xtask => return None,
         Program::CargoAsRoot => return (!may_mount()).then(|| "no right to mount".to_string()),
         Program::CargoWithCgroups => return missing_for_cgroups().map(str::to_string),
+        Program::CargoWithFuse => return missing_for_fuse().map(str::to_string),
         Program::XtaskAsDebianRoot => return client_suites::missing().map(str::to_string),
         Program::Sanitizer | Program::LeakySanitizer => "rust-std",
         Program::Miri => "miri",
