@@ -750,8 +750,13 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (Program::CargoWithFuse, "build --release"),
             (Program::CargoWithFuse, "run --package dovetail-power-cut"),
+            (
+                Program::CargoWithFuse,
+                concat!(test_optimized!(), " --config env.DOVETAIL_DISK='direct' --test persistence -- --include-ignored --skip with_peers_"),
+            ),
         ],
     )
+    .needs(SERVERS)
     .long(),
     // It measures times, so it comes after the suites that build.
     suite(
