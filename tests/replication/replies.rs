@@ -20,6 +20,7 @@ one_poller! {
     wait_and_waitaof_count_replicas_as_redis_does,
     #[ignore = "needs Redis 7.0"]
     min_replicas_to_write_refuses_writes_without_enough_replicas,
+    waitaof_counts_a_new_replica_only_once_its_aof_has_the_snapshot,
     the_log_names_each_request_for_a_sync_and_each_error_for_a_replica,
     a_replica_connects_from_bind_source_addr,
 }
@@ -181,6 +182,24 @@ fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Re
     }
     findings.row("left", ensure_fields(&rows[0][0], &rows[1][0]));
     findings.verdict()
+}
+
+fn waitaof_counts_a_new_replica_only_once_its_aof_has_the_snapshot(setup: &Setup) -> Result<()> {
+    // Before its first replica, a primary without an AOF stays at offset 0, which any acknowledgement reaches.
+    let primary = quick_replication(setup.launch()).start()?;
+    let mut client = primary.client()?;
+    client.expect("SET key value", "+OK\r\n")?;
+
+    let logging = setup.launch().option("appendonly", "yes");
+    let stalling = logging.clone().option("snapshot-method", "fork");
+    let rewriting = stalling.option("rdb-key-save-delay", "600000000").start()?;
+    replicate_from(&rewriting, primary.port())?;
+    client.expect("WAIT 1 0", ":1\r\n")?;
+    client.expect("WAITAOF 0 1 1", "*2\r\n:0\r\n:0\r\n")?;
+
+    let quick = logging.start()?;
+    replicate_from(&quick, primary.port())?;
+    client.expect("WAITAOF 0 1 0", "*2\r\n:0\r\n:1\r\n")
 }
 
 fn wait_and_waitaof_count_replicas_as_redis_does(setup: &Setup) -> Result<()> {

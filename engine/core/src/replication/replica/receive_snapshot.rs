@@ -298,11 +298,12 @@ impl Follower {
         if let Some(primary) = server.replication.primary_mut() {
             primary.end_loading(offset, server.now.monotonic);
         }
-        self.send_ack(server, offset);
         follow_snapshot(server, slot_states);
         update_recording(&mut server.ctx());
         restart_aof(&mut server.ctx());
         server.persistence.note_full_resync();
+        // Any earlier, the old AOF would pass for a copy of the snapshot on disk.
+        self.send_ack(server, offset);
     }
 }
 
