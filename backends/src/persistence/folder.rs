@@ -344,10 +344,15 @@ impl Folder {
         Ok(Some(old))
     }
 
-    /// Creates the directory if needed, claims it, and makes all file names durable: a killed process may not have synced them.
-    pub(super) fn make(&self) -> PersistResult<()> {
+    /// Creates the directory if needed, and claims it.
+    pub(super) fn create(&self) -> PersistResult<()> {
         self.files.disk().make_folder(&self.path)?;
-        self.claim()?;
+        self.claim()
+    }
+
+    /// Like [`Self::create`], and makes all file names durable: a killed process may not have synced them.
+    pub(super) fn make(&self) -> PersistResult<()> {
+        self.create()?;
         self.files.sync_folder(&self.dir)?;
         Ok(self.sync_names()?)
     }

@@ -31,7 +31,7 @@ pub struct Footer {
     start: u64,
     len: u64,
     checksum: u64,
-    /// The length of the file at the last sync before the write. A record ends there.
+    /// The length of the file at the last sync before the write. No record or transaction is open there.
     synced_len: u64,
 }
 
@@ -47,10 +47,10 @@ pub struct DataEnd {
 }
 
 impl DataEnd {
-    /// Notes how `reader` has ended, after it has read all the intact data. A record that was synced cannot be torn, so if it seems
-    /// incomplete, its length has changed or its end was zeroed.
+    /// Notes how `reader` has ended, after it has read all the intact data. A record or a transaction that was synced cannot be
+    /// torn, so if it seems incomplete, a length has changed or its end was zeroed.
     pub fn note_last_record(&mut self, reader: &Reader) {
-        if reader.end().is_ok() && reader.offset() < self.synced_len {
+        if reader.end().is_ok() && reader.cut_at() < self.synced_len {
             self.later.start = reader.cut_at();
             self.is_damaged = true;
         }
@@ -270,6 +270,10 @@ mod tests {
             (14..43, true)
         );
         assert_eq!(after_reading(&[0; 14], b""), (14..28, true));
+        assert_eq!(
+            after_reading(b"*1\r\n$5\r\nMULTI\r\n", PING),
+            (14..43, true)
+        );
     }
 
     #[test]

@@ -229,7 +229,7 @@ pub trait Disk: fmt::Debug {
     }
     /// Allows this handle to preallocate space in files with deferred writes, so that a crash leaves zeros and a footer behind
     /// their data (`dovetail_aof::footer`). Returns the key of these footers, which is `known_key` if there is one. The caller
-    /// must store it durably before it relies on such a file, and sync only at the end of a record. The default preallocates nothing, and returns `None`.
+    /// must store it durably before it relies on such a file, and sync only between records and transactions. The default preallocates nothing, and returns `None`.
     fn allow_footers(&mut self, _known_key: Option<u64>) -> Option<u64> {
         None
     }

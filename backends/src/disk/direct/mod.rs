@@ -122,6 +122,8 @@ struct OpenFile {
     /// A second descriptor, for direct writes. It is opened with the first, because the file may be renamed later.
     direct: Result<Arc<File>, SystemError>,
     may_defer: bool,
+    /// Whether the last write was short. A new [`Writer`] would take the middle of its record for the end of a synced one.
+    is_write_unfinished: bool,
     writer: Option<Writer>,
 }
 
@@ -163,6 +165,7 @@ impl Direct {
             tail,
             direct,
             may_defer: false,
+            is_write_unfinished: false,
             writer: None,
         })
     }
@@ -202,6 +205,20 @@ impl Direct {
             below.start_sync(file, Sync::Data);
         }
         Ok(())
+    }
+
+    fn write_through_cache(
+        &mut self,
+        below: &mut dyn Disk,
+        file: FileId,
+        bytes: &[u8],
+    ) -> DiskResult<usize> {
+        self.trim(below, file)?;
+        let taken = below.write(file, bytes)?;
+        if let Some(open) = self.files.get_mut(&file) {
+            open.is_write_unfinished = taken < bytes.len();
+        }
+        Ok(taken)
     }
 }
 
@@ -293,10 +310,9 @@ impl Layer for Direct {
         let fits =
             |open: &OpenFile| lock(&open.tail).bytes.len() + bytes.len() <= DEFERRED_BYTES_MAX;
         let open = self.files.get_mut(&file);
-        let open = open.filter(|open| open.may_defer && fits(open));
+        let open = open.filter(|open| open.may_defer && !open.is_write_unfinished && fits(open));
         let Some((open, key)) = open.zip(self.footer_key) else {
-            self.trim(below, file)?;
-            return below.write(file, bytes);
+            return self.write_through_cache(below, file, bytes);
         };
 
         if open.writer.is_none() && !bytes.is_empty() {

@@ -95,8 +95,9 @@ impl Opener<'_> {
         end: AofEnd,
         empty_snapshot: &[u8],
     ) -> PersistResult<Opened> {
-        // The directory is claimed first, because another server may have created it since the files were found.
-        self.folder.make()?;
+        // The directory is claimed first, because another server may have created it since the files were found. Syncs come
+        // last, because a server that shares the AOF would append to it meanwhile.
+        self.folder.create()?;
         self.folder.load()?;
         let stored = self.find_stored()?;
         if let Some(loaded) = loaded {
@@ -111,6 +112,7 @@ impl Opener<'_> {
 
     /// Opens an existing AOF, to append to its last incremental file.
     fn resume(mut self, end: AofEnd, parts: &[StoredFile]) -> PersistResult<Opened> {
+        self.folder.make()?;
         // Sync the files before appending: a killed process may have left their data only in the page cache.
         for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
             self.files.sync_file(&part.path)?;
@@ -193,6 +195,7 @@ impl Opener<'_> {
         snapshot: Option<&StoredFile>,
         empty_snapshot: &[u8],
     ) -> PersistResult<Opened> {
+        self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers();
         // The sequence numbers begin again, so files that an earlier AOF has kept for replicas must go.

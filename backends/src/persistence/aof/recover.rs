@@ -102,7 +102,8 @@ pub fn expect_trimmable(
 
 /// Parses the first `len` bytes of `file`. `None` if one of its records is malformed, which the loader reports.
 fn skip_records(disk: &mut dyn Disk, file: FileId, len: u64) -> DiskResult<Option<Reader>> {
-    let mut reader = Reader::new(0).with_file_len(len);
+    // No limit may hide a changed length that the loader would take for a torn record.
+    let mut reader = Reader::new(0).with_arg_limit(u64::MAX);
     let mut at = 0;
     loop {
         match reader.next_item() {
