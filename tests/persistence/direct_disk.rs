@@ -37,10 +37,10 @@ pub(crate) fn is_available() -> Result<bool> {
 
 /// Makes tests of the cases, which have nothing to check where `direct` does not start.
 macro_rules! where_available {
-    ($($needs:literal: $($case:ident),+;)+) => {
+    ($(#[$needs:meta] $($case:ident),+;)+) => {
         mod where_available { $($(
             #[test]
-            #[ignore = $needs]
+            #[$needs]
             fn $case() -> Result<(), super::ShortError> {
                 if super::is_available()? {
                     super::$case()?;
@@ -52,19 +52,19 @@ macro_rules! where_available {
 }
 
 where_available! {
-    "needs io_uring and direct I/O":
-        a_copy_of_a_crashed_folder_is_intact_for_every_disk_and_the_checker,
-        a_torn_value_is_never_loaded,
-        a_changed_write_before_later_ones_stops_the_start_and_the_advice_works,
-        a_hole_before_later_writes_stops_the_start_and_the_advice_works,
-        a_changed_length_does_not_pass_for_a_torn_write,
-        a_start_on_a_hard_linked_copy_leaves_the_original_alone,
-        the_checker_asks_for_the_manifest_of_a_lone_file,
-        the_second_server_in_a_folder_is_refused_if_either_uses_direct,
-        the_checker_reads_the_folder_of_a_running_server_but_does_not_cut_it,
-        a_child_of_a_killed_server_does_not_hold_the_folder;
-    "needs io_uring, direct I/O and Redis 7.0":
-        redis_loads_a_crashed_folder_after_one_command;
+    #[ignore = "needs io_uring and direct I/O"]
+    a_copy_of_a_crashed_folder_is_intact_for_every_disk_and_the_checker,
+    a_torn_value_is_never_loaded,
+    a_changed_write_before_later_ones_stops_the_start_and_the_advice_works,
+    a_hole_before_later_writes_stops_the_start_and_the_advice_works,
+    a_changed_length_does_not_pass_for_a_torn_write,
+    a_start_on_a_hard_linked_copy_leaves_the_original_alone,
+    the_checker_asks_for_the_manifest_of_a_lone_file,
+    the_second_server_in_a_folder_is_refused_if_either_uses_direct,
+    the_checker_reads_the_folder_of_a_running_server_but_does_not_cut_it,
+    a_child_of_a_killed_server_does_not_hold_the_folder;
+    #[ignore = "needs io_uring, direct I/O and Redis 7.0"]
+    redis_loads_a_crashed_folder_after_one_command;
 }
 
 /// Writes [`ORDERS`] keys, one at a time.
