@@ -78,6 +78,8 @@ fn job_queue_with_loaded_scripts_replays_faithfully() {
         "the file exists"
     );
     let recording = fs::read_to_string(&file).unwrap();
+    assert!(recording.contains(r#"\"maxmemory-policy\":\"noeviction\""#));
+    assert!(!recording.contains("requirepass"));
     let screen = replay(server.dir(), &recording);
     assert!(
         !screen.contains("Lua's CPU time") && screen.contains("median latency"),

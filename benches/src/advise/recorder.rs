@@ -21,7 +21,9 @@ use dovetail_testkit::Value;
 use super::cache::{ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of};
-use crate::load::recorded::{Mark, RECORDER, Totals, is_message, is_subscription};
+use crate::load::recorded::{
+    Directives, Mark, RECORDER, RecordedServer, Totals, is_message, is_subscription,
+};
 use crate::load::{Client, Endpoint};
 use crate::report::{capital, print_text};
 use crate::server::TlsFiles;
@@ -35,6 +37,15 @@ const MAX_TRAFFIC_BYTES: usize = 512 << 20;
 const OWN_CONNECTIONS: u64 = 2;
 /// The longest scan for expired keys. MONITOR stays on meanwhile, although the time is up or the user has pressed Ctrl-C.
 const MAX_FINAL_SCAN: Duration = Duration::from_secs(5);
+
+/// The only directives that a recording notes. They also appear in the reports, so none may hold a password, a path or an address.
+#[rustfmt::skip]
+const COMPARED_DIRECTIVES: [&str; 13] = [
+    "poller",
+    "save", "appendonly", "appendfsync", "aof-use-rdb-preamble", "persistence-backend", "disk",
+    "maxmemory", "maxmemory-policy", "maxmemory-policy-db",
+    "replication-mode", "replication-copies", "quorum-lease-ms",
+];
 
 /// The options of `record`.
 #[derive(clap::Args)]
@@ -230,17 +241,30 @@ impl Recorder {
             ));
         }
 
+        let directives = self.read_directives()?;
         self.messages.sent_at_start = self.list_subscribers()?.unwrap_or_default();
         (self.messages.count, self.messages.bytes) = (0, 0);
         let info = self.client.info("default")?;
         self.misses_before = info.integer("keyspace_misses")?;
         let connections = info.integer("connected_clients")?;
-        self.mark = Some(Mark::Start {
+        self.mark = Some(Mark::Start(RecordedServer {
             left_out,
             connections: connections.saturating_sub(OWN_CONNECTIONS),
-        });
+            directives,
+        }));
         self.catch_up()?;
         Ok(self)
+    }
+
+    /// The values of [`COMPARED_DIRECTIVES`]. Managed services often refuse CONFIG, and the present setup is then unknown.
+    fn read_directives(&mut self) -> Result<Directives> {
+        let mut directives = Directives::new();
+        for name in COMPARED_DIRECTIVES {
+            if let [_, value] = self.client.ask(&["CONFIG", "GET", name])?.elements() {
+                directives.insert(name.to_owned(), value.text());
+            }
+        }
+        Ok(directives)
     }
 
     /// The next names of a scan. At its end, the cursor becomes `None`.

@@ -42,10 +42,14 @@ pub(crate) const RECORDED_REQUESTS: &str = "recorded requests per second";
 const REPLAYED: &str = "Replayed ";
 
 /// The recording that the parameters name, if any. Only the first call reads the file. Call it before the trials, so that a bad
-/// file ends the run with one error.
-pub(crate) fn recording(round: &Round) -> Result<Option<Arc<Recording>>> {
-    let path = values_of(&round.params, WORKLOAD.name).first();
-    path.map(|path| Recording::shared(path)).transpose()
+/// file ends the run with one error. The results get the directives of the recorded server.
+pub(crate) fn recording(round: &mut Round) -> Result<Option<Arc<Recording>>> {
+    let Some(path) = values_of(&round.params, WORKLOAD.name).first() else {
+        return Ok(None);
+    };
+    let recording = Recording::shared(path)?;
+    round.results.recorded_directives = recording.server.directives.clone();
+    Ok(Some(recording))
 }
 
 /// The part of the recording that the parameter `sample` asks for.

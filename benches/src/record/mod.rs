@@ -19,6 +19,7 @@ pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
 use crate::benchmarks::miss_ratio::{self, CACHE, CPU, CPU_OVER_RANDOM};
+use crate::load::recorded::Directives;
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::{read_text, write_text};
@@ -66,6 +67,9 @@ pub(crate) struct Section {
     pub(crate) options: Vec<String>,
     #[serde(skip_serializing_if = "Settings::is_empty")]
     pub(crate) settings: Settings,
+    /// The present setup: the compared directives of the server whose recording was replayed. Empty if it is unknown.
+    #[serde(skip_serializing_if = "Directives::is_empty")]
+    pub(crate) recorded_directives: Directives,
     /// Sentences on what the measurement leaves out, although its command does not say so.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) limits: Vec<String>,
@@ -264,6 +268,7 @@ impl Section {
 
         self.other_load.extend(other.other_load);
         self.settings.join(other.settings);
+        self.recorded_directives.extend(other.recorded_directives);
         add_new(&mut self.limits, other.limits);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);

@@ -38,20 +38,29 @@ const MAX_CONNECTIONS: usize = 900;
 const DECISIVE_ONE_IN: u64 = 4;
 
 /// The parts of a file from `record`. Each mark is the argument of an ECHO, in JSON.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mark {
     /// The copies of the keys follow, each at its place among the commands that ran meanwhile.
     Copy,
     /// The measured part follows.
-    Start {
-        /// How many keys were not copied.
-        left_out: u64,
-        /// How many clients are connected, idle or not.
-        #[serde(default)]
-        connections: u64,
-    },
+    Start(RecordedServer),
     End(Totals),
+}
+
+/// The values of some directives, by their names.
+pub(crate) type Directives = BTreeMap<String, String>;
+
+/// The recorded server at the start of the measured part.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RecordedServer {
+    /// How many keys were not copied.
+    pub(crate) left_out: u64,
+    /// How many clients are connected, idle or not.
+    pub(crate) connections: u64,
+    /// The directives that the four comparisons give advice on, as far as the server has and shows them.
+    pub(crate) directives: Directives,
 }
 
 /// What the recorded server says at the end.
@@ -116,9 +125,9 @@ pub(crate) struct Recording {
     subscribers: BTreeSet<usize>,
     subscribed_at: Duration,
     pub(crate) length: Duration,
-    /// The figures of [`Mark::Start`]. `None` if the file has no initial state.
+    /// See [`RecordedServer::left_out`]. `None` if the file has no initial state.
     pub(crate) left_out: Option<u64>,
-    initial_connections: u64,
+    pub(crate) server: RecordedServer,
     totals: Option<Totals>,
     has_unknown_scripts: bool,
     reads: u64,
@@ -172,7 +181,7 @@ impl Recording {
             );
         }
 
-        let new_clients = (self.clients as u64).saturating_sub(self.initial_connections);
+        let new_clients = (self.clients as u64).saturating_sub(self.server.connections);
         (self.clients > MAX_CONNECTIONS / 10 && is_decisive(new_clients)).then_some(
             "the application connects again every few requests, and a replay keeps its connections. \
              `dovetail-bench pollers load=churn` measures such clients",

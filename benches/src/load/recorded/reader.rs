@@ -54,7 +54,7 @@ pub(super) fn read(input: impl BufRead) -> Result<Recording> {
         "it has no command that can be replayed"
     );
     recording.clients = reader.clients.len();
-    let open = usize::try_from(recording.initial_connections)?.min(MAX_CONNECTIONS);
+    let open = usize::try_from(recording.server.connections)?.min(MAX_CONNECTIONS);
     recording.connections = open.max(reader.connections.len() - 1);
     // Rates must be finite.
     recording.length = recording.length.max(Duration::from_micros(1));
@@ -245,18 +245,15 @@ impl Reader {
         let mark = serde_json::from_slice(&line.args[1..].concat());
         match mark.context("it has an unknown mark")? {
             Mark::Copy => self.is_copying = true,
-            Mark::Start {
-                left_out,
-                connections,
-            } => {
+            Mark::Start(server) => {
                 self.is_copying = false;
                 self.origin = Some(line.time);
                 self.recording = Recording {
                     start: self.recording.steps.len(),
                     steps: std::mem::take(&mut self.recording.steps),
                     subscribers: std::mem::take(&mut self.recording.subscribers),
-                    left_out: Some(left_out),
-                    initial_connections: connections,
+                    left_out: Some(server.left_out),
+                    server,
                     ..Recording::default()
                 };
             }

@@ -229,8 +229,8 @@ impl Recorded {
         {
             match mark_in(&line) {
                 Some(Mark::Copy) => is_copying = true,
-                Some(Mark::Start { left_out, .. }) => {
-                    (is_copying, recorded.left_out) = (false, Some(left_out))
+                Some(Mark::Start(server)) => {
+                    (is_copying, recorded.left_out) = (false, Some(server.left_out))
                 }
                 Some(Mark::End(_)) | None => {}
             }
