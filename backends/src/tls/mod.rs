@@ -7,6 +7,8 @@
 mod crypto;
 pub(crate) mod errors;
 
+#[cfg(feature = "tls")]
+pub use crypto::server_verifier;
 pub(crate) use crypto::{Codec, reason};
 pub use crypto::{Credentials, encrypt_to_itself};
 

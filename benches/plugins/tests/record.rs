@@ -1,13 +1,14 @@
 //! `record` writes the traffic of a running application to a file, whose replay ends with the same keys.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use dovetail_testkit::Server;
+use dovetail_testkit::certificates::Certificates;
 use dovetail_testkit::process::{TempDir, free_port};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
@@ -24,13 +25,102 @@ fn replay(folder: &Path, recording: &str) -> String {
     Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
 }
 
+fn start(options: &[&str]) -> Server {
+    let port = free_port().expect("a port is free");
+    let mut command = Command::new(PROGRAM);
+    command
+        .args(["serve", "--port", &port.to_string()])
+        .args(options);
+    let folder = TempDir::new().expect("a folder can be created");
+    let mut server = Server::spawn(command, folder, port).expect("the server starts");
+    server.wait_ready().expect("it listens");
+    server
+}
+
+/// Records the `traffic` into `app.txt` in the server's folder, if `record` begins. Returns all that it has printed.
+fn record(server: &Server, args: &[&str], traffic: impl FnOnce()) -> String {
+    let mut recorder = Command::new(PROGRAM)
+        .current_dir(server.dir())
+        .arg("record")
+        .args(args)
+        .args(["app.txt", "--minutes", "10"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the program runs");
+    let mut output = BufReader::new(recorder.stdout.take().expect("it is piped"));
+    let mut text = String::new();
+    while !text.contains("Recording for") && output.read_line(&mut text).expect("text") > 0 {}
+    if text.contains("Recording for") {
+        traffic();
+        let stop = format!("kill -TERM {}", recorder.id());
+        Command::new("sh")
+            .args(["-c", &stop])
+            .status()
+            .expect("the shell runs");
+    }
+    output.read_to_string(&mut text).expect("text");
+    text + &String::from_utf8_lossy(&recorder.wait_with_output().expect("it ends").stderr)
+}
+
+/// Sends commands that must succeed.
+fn say(server: &Server, lines: &[&str]) {
+    let mut client = server.client().expect("the server listens");
+    for line in lines {
+        assert!(!client.say(line).expect("a reply").is_error(), "{line}");
+    }
+}
+
+#[test]
+fn self_signed_certificate_is_trusted_for_its_host_name() {
+    let files = Certificates::new().unwrap();
+    files.self_sign("own", "127.0.0.1").unwrap();
+    let [own, key, other] = ["own.crt", "own.key", "ca.crt"].map(|name| files.text(name));
+    let port = free_port().unwrap().to_string();
+    #[rustfmt::skip]
+    let server = start(&["--tls-port", &port, "--tls-cert-file", &own, "--tls-key-file", &key, "--tls-auth-clients", "no"]);
+
+    let skip = "--skip-hostname-check";
+    for (host, options, part) in [
+        ("127.0.0.1", &[own.as_str()][..], "Recording for"),
+        ("localhost", &[&own], "add --skip-hostname-check"),
+        ("localhost", &[&own, skip], "Recording for"),
+        ("127.0.0.1", &[&other, skip], "is not trusted"),
+    ] {
+        let url = format!("rediss://{host}:{port}");
+        // A recording without traffic leaves no file.
+        let text = record(&server, &[&[&url, "--cacert"], options].concat(), || {});
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn user_of_the_guide_can_record_and_a_missing_right_is_named() {
+    let mut guide = include_str!("../../../docs/operations/advice.md").lines();
+    let user = guide.find(|line| line.starts_with("ACL SETUSER")).unwrap();
+    let (_, rights) = user.split_once(">secret ").unwrap();
+    let server = start(&[]);
+    say(&server, &["SELECT 2", "SET key value EX 9000"]);
+    let url = format!("redis://advisor:secret@127.0.0.1:{}", server.port());
+
+    for command in ["scan", "dump", "pttl", "monitor", "client|list"] {
+        say(&server, &[&format!("{user} -{command}")]);
+        let text = record(&server, &[&url], || {});
+        assert!(
+            text.contains(&format!("lacks the right +{command}.")),
+            "{text}"
+        );
+        assert!(text.contains(rights), "{text}");
+    }
+    say(&server, &[user]);
+    let text = record(&server, &[&url], || say(&server, &["GET key"]));
+    assert!(text.contains("Wrote 1 commands"), "{text}");
+}
+
 #[test]
 fn job_queue_with_loaded_scripts_replays_faithfully() {
-    let port = free_port().unwrap();
-    let mut command = Command::new(PROGRAM);
-    command.args(["serve", "--port", &port.to_string()]);
-    let mut server = Server::spawn(command, TempDir::new().unwrap(), port).unwrap();
-    server.wait_ready().unwrap();
+    let server = start(&[]);
+    let port = server.port();
     let [mut producer, mut worker] = [(); 2].map(|()| server.client().unwrap());
     for client in [&mut producer, &mut worker] {
         client.call(&["SELECT", "3"]).unwrap();

@@ -434,11 +434,16 @@ pub(super) fn measure(
         .filter(|reply| reply.is_error())
         .map(Value::text)
     {
-        // A key whose slot has moved counts as missing. Other messages are cut, because they may repeat its name.
+        // A key whose slot has moved counts as missing. Other messages are cut if they may repeat its name.
+        let cut = error.split(['\'', ',']).next().unwrap_or_default();
         ensure!(
             error.starts_with("MOVED ") || error.starts_with("ASK "),
-            "the user must be allowed to run MEMORY USAGE and PTTL on all keys: {}",
-            error.split(['\'', ',']).next().unwrap_or_default()
+            "measuring keys with MEMORY USAGE and PTTL: {}",
+            if cut.ends_with("to run the ") {
+                &error
+            } else {
+                cut
+            }
         );
     }
 

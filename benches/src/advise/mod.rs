@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::signal;
 use dovetail_config::parse_memory;
@@ -31,6 +31,9 @@ use crate::report::{advice, print_text, write_text};
 use crate::server::{Remote, TlsFiles};
 
 const DEFAULT_MINUTES: f64 = 2.0;
+/// What `advise` and `record` need. `docs/operations/advice.md` has the same list.
+const ACL_RIGHTS: &str = "%R~* +info +config|get +select +randomkey +scan +dump +memory +pttl +object|idletime \
+    +client|id +client|list +echo +monitor";
 
 /// The options of `advise`.
 #[derive(clap::Args)]
@@ -84,7 +87,8 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
         watch::run(
             &remote,
             observation_time(args.minutes.unwrap_or(DEFAULT_MINUTES))?,
-        )?
+        )
+        .map_err(with_remedy)?
     } else {
         let path = Path::new(&args.source);
         ensure!(
@@ -116,9 +120,34 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
 fn remote_of(url: &str, tls: &TlsFiles) -> Result<Remote> {
     ensure!(
         *tls == TlsFiles::default() || url.starts_with("rediss://"),
-        "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+        "the options for TLS would have no effect: they need a URL that begins with rediss://"
     );
     Remote::of_url(url, "DOVETAIL_PASSWORD", tls)
+}
+
+/// Adds what the user can do if the server has refused a command, or its certificate was not accepted.
+fn with_remedy(error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    let remedy = if text.contains("NOPERM") {
+        let after = text.split_once("to run the '").map(|(_, after)| after);
+        let right = match after.and_then(|after| after.split_once('\'')) {
+            Some((command, _)) => format!("the right +{command}"),
+            None if text.contains("access") => "the right %R~*".to_owned(),
+            None => "a right".to_owned(),
+        };
+        format!("The ACL user lacks {right}. These rights are enough: {ACL_RIGHTS}")
+    } else if text.contains("MONITOR: ERR unknown command") {
+        "This server does not offer MONITOR, which shows its traffic. Enable it, or run the application on a test server that has it."
+            .to_owned()
+    } else if text.contains("not valid for name") {
+        "Put that name into the URL, or add --skip-hostname-check.".to_owned()
+    } else if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+        "The server's certificate is not trusted. Pass it, or that of its CA, with --cacert."
+            .to_owned()
+    } else {
+        return error;
+    };
+    anyhow!("{text}\n{remedy}")
 }
 
 fn observation_time(minutes: f64) -> Result<Duration> {

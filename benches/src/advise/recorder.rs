@@ -20,7 +20,7 @@ use dovetail_testkit::Value;
 
 use super::cache::{ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
-use super::{countdown, observation_time, remote_of};
+use super::{countdown, observation_time, remote_of, with_remedy};
 use crate::load::recorded::{
     Directives, Mark, RECORDER, RecordedServer, Totals, is_message, is_subscription,
 };
@@ -73,6 +73,10 @@ impl std::fmt::Debug for RecordArgs {
 }
 
 pub(crate) fn run(args: &RecordArgs) -> Result<()> {
+    record(args).map_err(with_remedy)
+}
+
+fn record(args: &RecordArgs) -> Result<()> {
     let time = observation_time(args.minutes)?;
     let max_copy =
         parse_memory(args.max_copy.as_bytes()).context("--max-copy must be a size, such as 1gb")?;

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_backends::tls::server_verifier;
 use dovetail_testkit::certificates::cryptography;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 
 use super::cluster::SlotMap;
 use super::systems::{Kind, System};
@@ -23,6 +24,7 @@ const DEFAULT_PORT: u16 = 6379;
 /// The options for servers that run elsewhere.
 #[derive(Clone, Default, clap::Args)]
 #[command(mut_arg("cacert", |arg| arg.requires("urls")), mut_arg("cert", |arg| arg.requires("urls")))]
+#[command(mut_arg("skip_hostname_check", |arg| arg.requires("urls")))]
 pub(crate) struct Remotes {
     /// Measure a running server or cluster, given as redis://USER:PASSWORD@HOST:PORT/DB, or rediss://... for TLS. Only HOST
     /// is required. You can also put the password in the variable DOVETAIL_PASSWORD_<NAME>. With this option, local servers
@@ -36,10 +38,10 @@ pub(crate) struct Remotes {
     files: TlsFiles,
 }
 
-/// The PEM files for `rediss://`.
+/// The options for `rediss://`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct TlsFiles {
-    /// CA certificates for rediss:// [default: the system's certificates]
+    /// CA certificates for rediss://, or the self-signed certificate of the server [default: the system's certificates]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
     /// A client certificate for rediss://
@@ -48,6 +50,9 @@ pub(crate) struct TlsFiles {
     /// The private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
+    /// Accept a trusted certificate that was issued for another host name, as behind a tunnel
+    #[arg(long)]
+    skip_hostname_check: bool,
 }
 
 impl fmt::Debug for Remotes {
@@ -87,7 +92,7 @@ impl Remotes {
         let mut remotes = systems.iter().filter_map(|system| system.remote.as_ref());
         ensure!(
             self.files == TlsFiles::default() || remotes.any(|remote| remote.is_tls),
-            "--cacert, --cert and --key would have no effect: they need a URL that begins with rediss://"
+            "the options for TLS would have no effect: they need a URL that begins with rediss://"
         );
         Ok(systems)
     }
@@ -102,7 +107,13 @@ impl Remotes {
             };
             options.extend(["--remote".to_owned(), format!("{name}={remote}")]);
         }
-        let TlsFiles { cacert, cert, key } = &self.files;
+        let TlsFiles {
+            cacert,
+            cert,
+            key,
+            skip_hostname_check,
+        } = &self.files;
+        options.extend(skip_hostname_check.then(|| "--skip-hostname-check".to_owned()));
         for (name, path) in [("--cacert", cacert), ("--cert", cert), ("--key", key)] {
             if let Some(path) = path {
                 options.extend([name.to_owned(), path.display().to_string()]);
@@ -260,19 +271,19 @@ fn system_certificates() -> Vec<CertificateDer<'static>> {
 impl TlsFiles {
     /// The TLS configuration: the given CA or those of the system, and any client certificate.
     fn config(&self) -> Result<Arc<ClientConfig>> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.cacert {
+        let trusted = match &self.cacert {
             Some(path) => certificates_in(path)?,
             None => system_certificates(),
-        });
-        ensure!(
-            !roots.is_empty(),
-            "no CA certificate was found; --cacert names a file"
-        );
+        };
+        let provider = cryptography();
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier = server_verifier(trusted, algorithms, !self.skip_hostname_check)
+            .context("no CA certificate was found; --cacert names a file")?;
 
-        let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let Some((cert, key)) = self.cert.as_ref().zip(self.key.as_ref()) else {
             return Ok(Arc::new(builder.with_no_client_auth()));
         };

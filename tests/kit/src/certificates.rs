@@ -80,6 +80,22 @@ impl Certificates {
             .with_context(|| format!("writing the certificate of {name}"))
     }
 
+    /// Makes a self-signed certificate for `host` that is marked as an authority, as `openssl req -x509` does.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub fn self_sign(&self, name: &str, host: &str) -> Result<()> {
+        let mut params = CertificateParams::new([host.to_owned()])?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate()?;
+        fs::write(self.path(&format!("{name}.key")), key.serialize_pem())?;
+        fs::write(
+            self.path(&format!("{name}.crt")),
+            params.self_signed(&key)?.pem(),
+        )
+        .with_context(|| format!("writing the certificate of {name}"))
+    }
+
     /// The folder.
     #[must_use]
     pub fn dir(&self) -> &Path {

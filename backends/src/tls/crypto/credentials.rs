@@ -337,21 +337,15 @@ fn read_trust(
     if certificates.is_empty() {
         return Ok(None);
     }
-    let mut roots = RootCertStore::empty();
-    let (usable, _damaged) = roots.add_parsable_certificates(certificates.iter().cloned());
-    if usable == 0 {
+    let Some(trust) = Trust::of(certificates, provider.signature_verification_algorithms) else {
         let directive = if file.is_empty() {
             "tls-ca-cert-dir"
         } else {
             "tls-ca-cert-file"
         };
         return Err(format!("{directive}: the certificate is damaged"));
-    }
-    Ok(Some(Trust {
-        roots: Arc::new(roots),
-        certificates: certificates.into(),
-        algorithms: provider.signature_verification_algorithms,
-    }))
+    };
+    Ok(Some(trust))
 }
 
 impl Trust {

@@ -25,3 +25,4 @@ pub(crate) use codec::Codec;
 pub use credentials::Credentials;
 pub use itself::encrypt_to_itself;
 pub(crate) use reason::reason;
+pub use verify::server_verifier;

@@ -25,6 +25,20 @@ pub(super) struct Trust {
 }
 
 impl Trust {
+    /// `None` if all `certificates` are damaged.
+    pub(super) fn of(
+        certificates: Vec<CertificateDer<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        let (usable, _damaged) = roots.add_parsable_certificates(certificates.iter().cloned());
+        (usable > 0).then(|| Self {
+            roots: Arc::new(roots),
+            certificates: certificates.into(),
+            algorithms,
+        })
+    }
+
     /// Whether `certificate` is itself one of the trusted certificates, and is valid at `now`.
     fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_valid =
@@ -42,6 +56,17 @@ pub(super) struct ServerVerifier {
     pub(super) trust: Trust,
     /// Set if the server's certificate must contain its host name or address (`tls-check-hostnames`).
     pub(super) checks_host: bool,
+}
+
+/// Verifies servers as Dovetail does, for a tool that trusts these `certificates`. `None` if none of them is usable.
+#[must_use]
+pub fn server_verifier(
+    certificates: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    checks_host: bool,
+) -> Option<Arc<dyn ServerCertVerifier>> {
+    let trust = Trust::of(certificates, algorithms)?;
+    Some(Arc::new(ServerVerifier { trust, checks_host }))
 }
 
 impl ServerCertVerifier for ServerVerifier {
