@@ -117,6 +117,57 @@ fn user_of_the_guide_can_record_and_a_missing_right_is_named() {
     assert!(text.contains("Wrote 1 commands"), "{text}");
 }
 
+fn url_of(server: &Server) -> String {
+    format!("redis://127.0.0.1:{}", server.port())
+}
+
+/// Runs a comparison in the server's folder. Returns its screen, on one line.
+fn compare(server: &Server, args: &str) -> String {
+    let output = Command::new(PROGRAM)
+        .current_dir(server.dir())
+        .args(format!("{args} cores=free --rounds 1 --json out.json").split(' '))
+        .output()
+        .expect("the program runs");
+    assert!(output.status.success(), "{output:?}");
+    Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ")
+}
+
+#[test]
+fn shard_and_replica_do_not_pass_for_the_whole_application() {
+    let [bus, primary] = [(); 2].map(|()| free_port().unwrap().to_string());
+    for (options, part) in [
+        (
+            &["--cluster-enabled", "yes", "--cluster-port", &bus][..],
+            "one shard of a cluster",
+        ),
+        (&["--replicaof", "127.0.0.1", &primary], "is a replica"),
+    ] {
+        let server = start(options);
+        let text = record(&server, &[&url_of(&server)], || say(&server, &["PING"]));
+        assert!(text.contains(part), "{text}");
+        let screen = compare(&server, "pollers poller=poll workload=app.txt");
+        assert!(screen.contains(part), "{screen}");
+    }
+}
+
+#[test]
+fn snapshots_get_no_figures_without_the_largest_key() {
+    // With so little free memory, 2 MB are too much for one reply.
+    let server = start(&["--maxmemory", "9mb"]);
+    say(&server, &["SETRANGE board 2000000 x", "SET name player"]);
+    let text = record(&server, &[&url_of(&server)], || {
+        say(&server, &["INCR games"])
+    });
+    assert!(text.contains("count only by their size"), "{text}");
+    assert!(server.dir().join("app.txt").metadata().unwrap().len() < 10_000);
+
+    let args = "persistence persistence=rdb,hybrid-no workload=app.txt uptime=0.1";
+    let screen = compare(&server, args);
+    assert!(screen.contains("no verdict on snapshots"), "{screen}");
+    let json = fs::read_to_string(server.dir().join("out.json")).unwrap();
+    assert_eq!(json.matches("written per period").count(), 1, "{json}");
+}
+
 #[test]
 fn job_queue_with_loaded_scripts_replays_faithfully() {
     let server = start(&[]);

@@ -22,10 +22,10 @@ use super::cache::{ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of, with_remedy};
 use crate::load::recorded::{
-    Directives, Mark, RECORDER, RecordedServer, Totals, is_message, is_subscription,
+    Directives, LargeKey, Mark, RECORDER, RecordedServer, Totals, is_message, is_subscription,
 };
-use crate::load::{Client, Endpoint};
-use crate::report::{capital, print_text};
+use crate::load::{Client, Endpoint, Fields};
+use crate::report::{capital, number, print_text};
 use crate::server::TlsFiles;
 use crate::trace::monitor::{Decoder, Line};
 
@@ -33,6 +33,10 @@ use crate::trace::monitor::{Decoder, Line};
 const BATCH_KEYS: usize = 128;
 /// The recording ends when the traffic has this size.
 const MAX_TRAFFIC_BYTES: usize = 512 << 20;
+/// The file names at most this many keys that are too large to copy.
+const MAX_LARGE_KEYS: usize = 1000;
+/// `MEMORY USAGE` leaves out a key's share of the hash tables, which is never more than this.
+const KEY_OVERHEAD_MAX: u64 = 64;
 /// The connection for commands, and the one for MONITOR.
 const OWN_CONNECTIONS: u64 = 2;
 /// The longest scan for expired keys. MONITOR stays on meanwhile, although the time is up or the user has pressed Ctrl-C.
@@ -158,6 +162,47 @@ impl Messages {
     }
 }
 
+/// What the scan has found out about the keys.
+#[derive(Default)]
+struct Inventory {
+    /// The number of copies, and the memory of their keys.
+    copied: u64,
+    copied_bytes: u64,
+    /// The keys that are too large to copy, and their memory.
+    large: Vec<LargeKey>,
+    large_bytes: u64,
+    /// All keys without a copy.
+    left_out: u64,
+}
+
+impl Inventory {
+    fn into_server(self, info: &Fields, directives: Directives) -> Result<RecordedServer> {
+        let unseen = self.left_out - self.large.len() as u64;
+        let mean_bytes = self.copied_bytes / self.copied.max(1) + KEY_OVERHEAD_MAX;
+        let ordinary_bytes = (self.copied + unseen) * mean_bytes;
+        // A large key that the scan has not reached shows as memory that the sample does not explain.
+        let dataset = info
+            .integer("used_memory_dataset")
+            .ok()
+            .filter(|_| unseen > 0);
+        let unexplained = dataset.unwrap_or(0).saturating_sub(ordinary_bytes);
+
+        Ok(RecordedServer {
+            left_out: self.left_out,
+            connections: info
+                .integer("connected_clients")?
+                .saturating_sub(OWN_CONNECTIONS),
+            directives,
+            databases: databases(info).iter().map(|db| db.number).collect(),
+            is_shard: info.field("cluster_enabled") == Some("1"),
+            is_replica: info.field("role") == Some("slave"),
+            large_keys: self.large,
+            ordinary_bytes,
+            large_bytes: self.large_bytes.max(unexplained),
+        })
+    }
+}
+
 struct Recorder {
     client: Client,
     monitor: Monitor,
@@ -210,19 +255,19 @@ impl Recorder {
 
     fn copy_keys(mut self, max_bytes: u64) -> Result<Self> {
         self.catch_up()?;
-        let (mut room, mut left_out) = (max_bytes, 0);
+        let mut inventory = Inventory::default();
         for db in databases(&self.client.info("keyspace")?) {
             let (mut cursor, mut seen) = (Some(b"0".to_vec()), 0);
             // A slow copy of a busy server must leave room in the file for the measured part.
-            while room > 0
+            while inventory.copied_bytes < max_bytes
                 && self.bytes < MAX_TRAFFIC_BYTES / 2
                 && let Some(names) = self.scan(db.number, &mut cursor)?
             {
                 seen += names.len() as u64;
-                left_out += self.copy(db.number, &names, &mut room)?;
+                self.copy(db.number, &names, max_bytes, &mut inventory)?;
             }
             if cursor.is_some() {
-                left_out += db.keys.saturating_sub(seen);
+                inventory.left_out += db.keys.saturating_sub(seen);
             }
         }
 
@@ -234,15 +279,9 @@ impl Recorder {
         for ((db, name), _) in busiest.into_iter().take(BATCH_KEYS) {
             names_by_db.entry(db).or_default().push(name);
         }
-        room = max_bytes;
+        let mut again = Inventory::default();
         for (db, names) in names_by_db {
-            self.copy(db, &names, &mut room)?;
-        }
-
-        if left_out > 0 {
-            print_text(&format!(
-                "Left out {left_out} keys because of --max-copy, their size, or heavy traffic. A replay will not find them."
-            ));
+            self.copy(db, &names, max_bytes, &mut again)?;
         }
 
         let directives = self.read_directives()?;
@@ -250,12 +289,9 @@ impl Recorder {
         (self.messages.count, self.messages.bytes) = (0, 0);
         let info = self.client.info("default")?;
         self.misses_before = info.integer("keyspace_misses")?;
-        let connections = info.integer("connected_clients")?;
-        self.mark = Some(Mark::Start(RecordedServer {
-            left_out,
-            connections: connections.saturating_sub(OWN_CONNECTIONS),
-            directives,
-        }));
+        let server = inventory.into_server(&info, directives)?;
+        print_gaps(&server);
+        self.mark = Some(Mark::Start(server));
         self.catch_up()?;
         Ok(self)
     }
@@ -295,16 +331,30 @@ impl Recorder {
         ))
     }
 
-    /// Copies keys as long as there is `room`. Returns how many it has left out.
-    fn copy(&mut self, db: u32, names: &[Vec<u8>], room: &mut u64) -> Result<u64> {
+    /// Copies keys until the `inventory` has `max_bytes`. A key that is too large for one reply is only measured.
+    fn copy(
+        &mut self,
+        db: u32,
+        names: &[Vec<u8>],
+        max_bytes: u64,
+        inventory: &mut Inventory,
+    ) -> Result<()> {
         let asked = Vec::from_iter(names.iter().map(|name| (&name[..], false)));
         let sizes = measure(&mut self.client, db, &asked)?;
 
-        let (mut batch, mut batch_bytes, mut left_out) = (Vec::new(), 0, 0);
+        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         for (name, size) in names.iter().zip(sizes) {
             let bytes = u64::from(size.bytes);
-            if *room == 0 || bytes > self.reply_limit {
-                left_out += 1;
+            if bytes > self.reply_limit {
+                inventory.left_out += 1;
+                inventory.large_bytes += bytes;
+                if inventory.large.len() < MAX_LARGE_KEYS {
+                    inventory.large.push(self.measure_large(db, name)?);
+                }
+                continue;
+            }
+            if inventory.copied_bytes >= max_bytes {
+                inventory.left_out += 1;
                 continue;
             }
             if batch_bytes + bytes > self.reply_limit {
@@ -313,10 +363,20 @@ impl Recorder {
             }
             batch.push(&name[..]);
             batch_bytes += bytes;
-            *room = room.saturating_sub(bytes);
+            inventory.copied += 1;
+            inventory.copied_bytes += bytes;
         }
-        self.dump(db, &batch)?;
-        Ok(left_out)
+        self.dump(db, &batch)
+    }
+
+    fn measure_large(&mut self, db: u32, name: &[u8]) -> Result<LargeKey> {
+        let measured = measure(&mut self.client, db, &[(name, true)])?[0];
+        Ok(LargeKey {
+            db,
+            name: name.to_vec(),
+            bytes: measured.bytes,
+            ttl_ms: u32::try_from(measured.ttl_ms.unwrap_or(0).max(0)).unwrap_or(u32::MAX),
+        })
     }
 
     fn dump(&mut self, db: u32, names: &[&[u8]]) -> Result<()> {
@@ -481,6 +541,23 @@ impl Recorder {
             ),
         }
     }
+}
+
+/// Tells the user what the file will lack.
+fn print_gaps(server: &RecordedServer) {
+    if server.unseen_keys() > 0 {
+        print_text(&format!(
+            "Left out {} keys because of --max-copy or heavy traffic. The others serve as a sample.",
+            server.unseen_keys()
+        ));
+    }
+    if server.large_bytes > 0 {
+        print_text(&format!(
+            "Large keys with {} MB are not copied, and count only by their size.",
+            number(server.large_bytes as f64 / 1e6)
+        ));
+    }
+    server.blind_spots().for_each(print_text);
 }
 
 /// Writes the copy of a key in place of its DUMP. Does nothing for the recorder's other commands.

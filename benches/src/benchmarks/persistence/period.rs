@@ -142,7 +142,7 @@ fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> 
             Ok(std::mem::take(&mut generator.log))
         })?;
     }
-    let save = measure_save(trial, server, 1.0, row)?;
+    let save = measure_save(trial, server, MissingData::NONE, row)?;
 
     let (run, sample) = Cost::of_sample(server, || run_at_rate(trial, &mut generator))?;
     let outcome = &run.outcome;
@@ -243,12 +243,7 @@ fn measure_replay(
     }
 
     let keys = server.client()?.keys_in_all_databases()?;
-    let save = measure_save(
-        trial,
-        server,
-        missing_data_factor(recording, keys, row),
-        row,
-    )?;
+    let save = measure_save(trial, server, MissingData::of(recording, keys, row), row)?;
 
     let period = trial.scenario.number_of("period");
     let by_requests = period * recording.requests_per_second() / replayed.outcome.requests as f64;
@@ -261,24 +256,51 @@ fn measure_replay(
     Ok(())
 }
 
-/// How many times more keys the recorded server had at its end than a replay with `keys` has. Notes that in the row.
-fn missing_data_factor(recording: &Recording, keys: u64, row: &mut Row) -> f64 {
-    /// A smaller difference is not worth a word.
-    const NOTABLE: f64 = 1.1;
+/// What the recorded server had at its end, and the replay lacks.
+#[derive(Clone, Copy, Debug)]
+struct MissingData {
+    /// How many times more ordinary keys it had.
+    factor: f64,
+    /// The memory of the keys that were too large to copy.
+    large_bytes: u64,
+}
 
-    let Some(left_out) = recording
-        .left_out
-        .filter(|&left_out| left_out == 0 || keys > 0)
-    else {
-        row.note(NO_DATASET);
-        return 1.0;
+impl MissingData {
+    const NONE: Self = Self {
+        factor: 1.0,
+        large_bytes: 0,
     };
-    let all = recording.final_keys().unwrap_or(0).max(keys + left_out);
-    let factor = all.max(1) as f64 / keys.max(1) as f64;
-    if factor > NOTABLE {
-        row.note(SCALED_SAVE);
+
+    /// For a replay that has `keys`. Notes in the row what that means for the cost of a save.
+    fn of(recording: &Recording, keys: u64, row: &mut Row) -> Self {
+        /// A smaller factor is not worth a word.
+        const NOTABLE: f64 = 1.1;
+        /// A key can be several times smaller in a file than in memory. That matters unless the other keys outweigh it this much.
+        const ORDINARY_PER_LARGE_MIN: u64 = 3;
+
+        let server = &recording.server;
+        let large_bytes = server.large_bytes;
+        if recording.left_out.is_none() || (server.left_out > 0 && keys == 0) {
+            row.note(NO_DATASET);
+            return Self {
+                large_bytes,
+                ..Self::NONE
+            };
+        }
+
+        let at_end = recording.final_keys().unwrap_or(0);
+        let at_end = at_end.saturating_sub(server.large_keys.len() as u64);
+        let factor = at_end.max(keys + server.unseen_keys()).max(1) as f64 / keys.max(1) as f64;
+        if ORDINARY_PER_LARGE_MIN * large_bytes > server.ordinary_bytes {
+            row.note(NO_DATASET);
+        } else if factor > NOTABLE {
+            row.note(SCALED_SAVE);
+        }
+        Self {
+            factor,
+            large_bytes,
+        }
     }
-    factor
 }
 
 /// Adds the course of a replay during which the server saves.
@@ -328,11 +350,23 @@ fn show_save(
     Ok(())
 }
 
-/// Measures a save. Its costs are multiplied by `factor`, if the server has only a part of the data.
-fn measure_save(trial: Trial<'_>, server: &Server, factor: f64, row: &mut Row) -> Result<Save> {
+/// Measures a save, and adds the costs of the data that the server lacks.
+fn measure_save(
+    trial: Trial<'_>,
+    server: &Server,
+    missing: MissingData,
+    row: &mut Row,
+) -> Result<Save> {
+    let MissingData {
+        factor,
+        large_bytes,
+    } = missing;
     let begin = Instant::now();
     let ((), cost) = Cost::of(server, || begin_period(trial, server))?;
-    let cost = cost.times(factor);
+    let mut cost = cost.times(factor);
+    if cost.written_mb > 0.0 {
+        cost.written_mb += megabytes(large_bytes);
+    }
     row.detail(SAVE_TIME, factor * begin.elapsed().as_secs_f64());
     row.detail("save CPU s", cost.cpu_s);
     row.detail(SAVE_MB, cost.written_mb);
@@ -350,7 +384,7 @@ fn measure_save(trial: Trial<'_>, server: &Server, factor: f64, row: &mut Row) -
         .last()
         .context("no auto-aof-rewrite-min-size")?;
     let size_min: f64 = size_min.text().parse()?;
-    let base = factor * info.integer("aof_base_size")? as f64;
+    let base = factor * info.integer("aof_base_size")? as f64 + large_bytes as f64;
     let growth = Some(size_min.max(2.0 * base) - base);
     Ok(Save { cost, growth })
 }
@@ -376,6 +410,11 @@ fn put_writes(row: &mut Row, latencies: &Latencies) {
 
 /// Adds the cost of a period: that of its `requests`, and of the saves that they cause.
 fn put_period(trial: Trial<'_>, row: &mut Row, save: Save, requests: Cost) {
+    // Snapshots are the whole cost of a backend without an AOF.
+    if row.has_note(NO_DATASET) && save.growth.is_none() && is_persistent(&trial.system.settings) {
+        return;
+    }
+
     let saves = save.growth.map_or(1.0, |growth| requests.logged / growth);
     if save.growth.is_some() {
         row.detail(

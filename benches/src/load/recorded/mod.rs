@@ -61,6 +61,43 @@ pub(crate) struct RecordedServer {
     pub(crate) connections: u64,
     /// The directives that the four comparisons give advice on, as far as the server has and shows them.
     pub(crate) directives: Directives,
+    /// The databases that have keys.
+    pub(crate) databases: Vec<u32>,
+    pub(crate) is_shard: bool,
+    pub(crate) is_replica: bool,
+    /// Keys that were too large to copy. They count in `left_out` too.
+    pub(crate) large_keys: Vec<LargeKey>,
+    /// The memory of the keys for which the copies are a sample, and of those that are much larger.
+    pub(crate) ordinary_bytes: u64,
+    pub(crate) large_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LargeKey {
+    pub(crate) db: u32,
+    pub(crate) name: Vec<u8>,
+    pub(crate) bytes: u32,
+    /// 0 without a TTL.
+    pub(crate) ttl_ms: u32,
+}
+
+impl RecordedServer {
+    /// A sentence for each part of the application that this server does not see.
+    pub(crate) fn blind_spots(&self) -> impl Iterator<Item = &'static str> {
+        let shard = "The recorded server is one shard of a cluster. The keys and requests of the other shards are missing, and \
+            may be quite different: record each primary.";
+        let replica = "The recorded server is a replica, so the reads that go to its primary are missing: record the primary.";
+        let spots = [
+            self.is_shard.then_some(shard),
+            self.is_replica.then_some(replica),
+        ];
+        spots.into_iter().flatten()
+    }
+
+    /// How many of the keys that were not copied are unknown even by name.
+    pub(crate) fn unseen_keys(&self) -> u64 {
+        self.left_out.saturating_sub(self.large_keys.len() as u64)
+    }
 }
 
 /// What the recorded server says at the end.
@@ -218,6 +255,10 @@ impl Recording {
             Some(keys) => clauses.push(format!("without {keys} of its initial keys")),
             None => clauses.push("without its initial keys".to_owned()),
         }
+        if self.server.large_bytes > 0 {
+            let megabytes = number(self.server.large_bytes as f64 / 1e6);
+            clauses.push(format!("among them large ones with {megabytes} MB"));
+        }
         if self.clients > self.connections {
             clauses.push(format!(
                 "with {} clients on {} connections",
@@ -229,6 +270,7 @@ impl Recording {
         if self.left_out.is_some() && self.totals.is_none() {
             text += TRUNCATED;
         }
+        text.extend(self.server.blind_spots().flat_map(|spot| [" ", spot]));
         if self.has_unknown_scripts {
             text += " The file lacks the text of some scripts, so the times are too low: they leave out Lua's CPU time.";
         }
