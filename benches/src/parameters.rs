@@ -133,6 +133,8 @@ pub(crate) struct Parameter {
     pub(crate) role: Role,
     /// The name of another parameter whose default values are dropped if this one is given.
     pub(crate) replaces: &'static str,
+    /// The word that stands for the value in the results, which users share. Empty if they may show the value.
+    pub(crate) placeholder: &'static str,
     values: Values,
 }
 
@@ -181,6 +183,7 @@ impl Parameter {
             help,
             role: Role::Rows,
             replaces: "",
+            placeholder: "",
             values: Values::Text,
         }
     }
@@ -257,6 +260,14 @@ impl Parameter {
     /// Makes this parameter an alternative to `replaces`: giving it drops the default values of that one.
     pub(crate) const fn instead_of(self, replaces: &'static str) -> Self {
         Self { replaces, ..self }
+    }
+
+    /// Keeps the value out of the results.
+    pub(crate) const fn private(self, placeholder: &'static str) -> Self {
+        Self {
+            placeholder,
+            ..self
+        }
     }
 
     /// The names that the parameter allows; empty if its values are numbers or any text.

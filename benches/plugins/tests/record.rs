@@ -169,6 +169,33 @@ fn snapshots_get_no_figures_without_the_largest_key() {
 }
 
 #[test]
+fn page_and_json_have_no_key_and_no_path() {
+    let server = start(&[]);
+    say(
+        &server,
+        &["XGROUP CREATE inbox:ann.private mailer $ MKSTREAM"],
+    );
+    // The replay lacks the stream, and its error quotes the key.
+    record(&server, &[&url_of(&server), "--max-copy", "0"], || {
+        say(
+            &server,
+            &["XREADGROUP GROUP mailer one STREAMS inbox:ann.private >"],
+        );
+    });
+
+    let folder = server.dir().display();
+    let args = format!("pollers poller=poll workload={folder}/app.txt --dir {folder}");
+    let screen = compare(&server, &args);
+    assert!(screen.contains("NOGROUP"), "{screen}");
+    for file in ["pollers.html", "out.json"] {
+        let text = fs::read_to_string(server.dir().join(file)).unwrap();
+        for private in ["ann.private", "mailer", "app.txt", &folder.to_string()] {
+            assert!(!text.contains(private), "{file} has {private}");
+        }
+    }
+}
+
+#[test]
 fn job_queue_with_loaded_scripts_replays_faithfully() {
     let server = start(&[]);
     let port = server.port();

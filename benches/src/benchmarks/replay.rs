@@ -23,7 +23,8 @@ pub(crate) const WORKLOAD: Parameter = Parameter::text(
     "",
     "a file from `dovetail-bench record` or from MONITOR, replayed instead of the built-in load",
 )
-.with_role(Role::Setting);
+.with_role(Role::Setting)
+.private("FILE");
 
 /// Whole seconds contain whole cycles of the server's periodic work, such as the fsync of `everysec`.
 pub(crate) const SAMPLE: Parameter = Parameter::text(

@@ -6,6 +6,7 @@ pub(crate) mod effect;
 pub(crate) mod interrupt;
 mod lessons;
 mod limits;
+mod privacy;
 pub(crate) mod progress;
 pub(crate) mod suite;
 
@@ -285,9 +286,9 @@ fn remaining_rounds(args: &CompareArgs, jobs: &[Job], record: &Record, next: usi
 fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     let benchmark = invocation.benchmark;
     let entry = &invocation.entry;
-    let options = args.machine_options();
+    let options = benchmark.public_options(&invocation.given, args.machine_options());
     let mut line = vec!["dovetail-bench".to_owned(), benchmark.name.to_owned()];
-    line.extend(texts_of(&invocation.given));
+    line.extend(texts_of(&benchmark.public_parameters(&invocation.given)));
 
     let suite_rounds = if args.minutes.is_none() {
         entry.rounds
@@ -459,6 +460,12 @@ impl Job {
 
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
         round.results.remarks.extend(error);
+        for remark in &mut round.results.remarks {
+            *remark = benchmark.public_remark(&round.params, std::mem::take(remark));
+        }
+        for row in &mut round.results.rows {
+            row.scenario = benchmark.public_scenario(&row.scenario);
+        }
         self.has_ended = ended.is_err() || round.results.rows.is_empty();
         self.failed = round.failed;
         self.plan = round.plan;
@@ -474,9 +481,9 @@ impl Job {
 
         // The rounds that went well would be a biased sample.
         let has_failed = |row: &&mut Row| {
-            self.failed
-                .iter()
-                .any(|(scenario, system)| *scenario == row.scenario && *system == row.system)
+            self.failed.iter().any(|(scenario, system)| {
+                *system == row.system && benchmark.public_scenario(scenario) == row.scenario
+            })
         };
         for row in section.rows.iter_mut().filter(has_failed) {
             row.invalidate("a round has failed");

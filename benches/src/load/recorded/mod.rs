@@ -14,7 +14,6 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -151,7 +150,6 @@ impl Step {
 
 #[derive(Debug, Default)]
 pub(crate) struct Recording {
-    name: String,
     steps: Vec<Step>,
     /// The steps before this one build the initial state.
     start: usize,
@@ -181,9 +179,7 @@ impl Recording {
         let mut opened = OPENED.lock().unwrap_or_else(PoisonError::into_inner);
         if !opened.contains_key(path) {
             let file = File::open(path).context(path.to_owned())?;
-            let mut recording = reader::read(BufReader::new(file)).context(path.to_owned())?;
-            let name = Path::new(path).file_name().unwrap_or_default();
-            recording.name = name.to_string_lossy().into_owned();
+            let recording = reader::read(BufReader::new(file)).context(path.to_owned())?;
             opened.insert(path.to_owned(), Arc::new(recording));
         }
         Ok(Arc::clone(&opened[path]))
@@ -231,7 +227,7 @@ impl Recording {
         measured.filter(|(_, step)| step.is_request())
     }
 
-    /// Such as "2 s of app.txt (310 reads and 95.0 writes per second) at its own pace."
+    /// Such as "2 s of the recording (310 reads and 95.0 writes per second) at its own pace."
     fn description(&self, plan: Plan) -> String {
         let pace = match plan.speed {
             Some(1.0) => "its own pace".to_owned(),
@@ -243,9 +239,8 @@ impl Recording {
             _ => "all".to_owned(),
         };
         let mut clauses = vec![format!(
-            "{part} {} s of {} ({} reads and {} writes per second) at {pace}",
+            "{part} {} s of the recording ({} reads and {} writes per second) at {pace}",
             number(self.length.as_secs_f64()),
-            self.name,
             number(self.reads_per_second()),
             number(self.writes_per_second())
         )];

@@ -103,6 +103,17 @@ fn is_polled(step: usize) -> bool {
     (step as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / u64::from(POLLED_ONE_IN)
 }
 
+/// The beginning of an error reply, for the reports. The rest can quote a key or a value, and a script can reply with anything.
+fn kind_of(error: &str) -> &'static str {
+    #[rustfmt::skip]
+    const KINDS: [&str; 14] = [
+        "ERR no such key", "ERR unknown command", "ERR DB index is out of range", "ERR DUMP payload version or checksum are wrong",
+        "ERR Bad data format", "ERR", "BUSYGROUP", "BUSYKEY", "EXECABORT", "NOGROUP", "NOREPLICAS", "NOSCRIPT", "OOM", "WRONGTYPE",
+    ];
+    let known = KINDS.into_iter().find(|kind| error.starts_with(kind));
+    known.unwrap_or("an error")
+}
+
 /// The state of one connection.
 #[derive(Clone, Debug, Default)]
 struct Lane {
@@ -373,7 +384,8 @@ impl Replay {
             }
 
             lane.sent.pop_front();
-            let counts = std::mem::take(&mut lane.counts);
+            let mut counts = std::mem::take(&mut lane.counts);
+            counts.first_error = counts.first_error.map(|error| kind_of(&error).to_owned());
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
