@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn each_option_is_refused_with_recorded_results_or_writes_them() {
         let always_effective = "suite json html export verbose";
-        let needing_remote = "flushall cacert cert key";
+        let needing_remote = "flushall cacert cert key skip-hostname-check";
         let command = CompareArgs::augment_args(clap::Command::new("compare"));
         for name in command.get_arguments().filter_map(clap::Arg::get_long) {
             if is_listed(name, always_effective) {

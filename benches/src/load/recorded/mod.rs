@@ -252,7 +252,7 @@ impl Recording {
         }
         if self.server.large_bytes > 0 {
             let megabytes = number(self.server.large_bytes as f64 / 1e6);
-            clauses.push(format!("among them large ones with {megabytes} MB"));
+            clauses.push(format!("and so without {megabytes} MB in large keys"));
         }
         if self.clients > self.connections {
             clauses.push(format!(
