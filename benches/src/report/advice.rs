@@ -235,7 +235,7 @@ fn state_warning(forecast: &Forecast) -> Option<String> {
         ),
     };
     let remedy = if cache.policy == NO_EVICTION || !state.is_in_scope {
-        "The present policy protects them."
+        "Keep them out of reach of any policy that evicts."
     } else if !cache.protected.is_empty() {
         "Check that all of them are in a protected database."
     } else if cache.is_dovetail {
@@ -338,9 +338,13 @@ fn recommendation(forecast: &Forecast, curve: usize) -> String {
             " Give it only to the databases of the cache, in maxmemory-policy-db."
         }
     };
+    let keys = match forecast.cache.scope() {
+        Scope::AllKeys => "any key of the cache",
+        Scope::Volatile => "any key with a TTL",
+    };
     format!(
-        "With {}, the application would recompute {:.0}% fewer values.{how}{} The sample showed no sessions or other state \
-         that this policy could evict.",
+        "With {}, the application would recompute {:.0}% fewer values.{how}{} Like the present policy, it can evict {keys}, \
+         and only you know whether all of these may be lost.",
         forecast.curves[curve].policy,
         100.0 * (1.0 - misses(curve) / misses(0)),
         with_more_memory(forecast, curve)
