@@ -168,6 +168,8 @@ enum Values {
     OneOf(fn() -> Vec<&'static str>),
     /// This function checks the value, and returns its canonical spelling.
     Checked(fn(&str) -> Result<String>),
+    /// Glob patterns, which together count as one value.
+    Patterns,
     Text,
 }
 
@@ -205,6 +207,14 @@ impl Parameter {
         Self {
             values: Values::CountOrPercent,
             ..Self::text(name, "", help)
+        }
+    }
+
+    /// A parameter whose values are glob patterns. A scenario has them all, separated by commas.
+    pub(crate) const fn patterns(name: &'static str, help: &'static str) -> Self {
+        Self {
+            values: Values::Patterns,
+            ..Self::text(name, "", help).with_role(Role::Setting)
         }
     }
 
@@ -289,6 +299,9 @@ impl Parameter {
     pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
         let values = values.iter().map(|text| self.normalized(text));
         let checked = distinct(values.collect::<Result<Vec<_>>>()?);
+        if matches!(self.values, Values::Patterns) && !checked.is_empty() {
+            return Ok(vec![checked.join(",")]);
+        }
         if matches!(self.role, Role::Setting | Role::Execution) && checked.len() > 1 {
             bail!("'{}' takes only one value", self.name);
         }
@@ -324,7 +337,7 @@ impl Parameter {
                 });
             }
             Values::Checked(normalize) => return normalize(text),
-            Values::Text => return Ok(text.to_owned()),
+            Values::Text | Values::Patterns => return Ok(text.to_owned()),
             Values::OneOf(names) => {
                 let names = names();
                 let Some(&found) = names.iter().find(|name| name.eq_ignore_ascii_case(text)) else {

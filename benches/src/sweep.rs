@@ -154,13 +154,6 @@ pub(crate) fn is_swept(benchmark: &Benchmark, name: &str) -> bool {
     Sweep::new(benchmark, &Parameters::new()).is_swept(name)
 }
 
-/// Whether `policy` has a parameter with this plain or qualified name.
-pub(crate) fn is_of_policy(policy: &str, name: &str) -> bool {
-    let all = plugins::backends().tunables();
-    let mut owners = owners_of(&all, name).into_iter();
-    owners.any(|backend| selects("policy", policy, backend))
-}
-
 /// The qualified names of the parameters to list for the benchmark, each with its declaration. Policies have many, so
 /// only a benchmark about policies lists theirs.
 pub(crate) fn listed(benchmark: &Benchmark) -> Vec<(String, Parameter)> {

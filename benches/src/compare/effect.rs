@@ -69,6 +69,7 @@ enum Only {
 #[rustfmt::skip]
 const CONDITIONS: &[(&str, &str, Only)] = &[
     ("eviction", "flush", Only::Beside("live")),
+    ("eviction", "evictable", Only::Beside("workload")),
     ("eviction", "with-ttl ttls permanent bytes warm-up requests traces format columns header", Only::Without("workload")),
     ("eviction miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
     ("eviction miss-ratio", "skew", Only::With("trace", "zipf scan")),

@@ -18,6 +18,7 @@ pub(crate) use self::over_time::ReplyLog;
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
+use crate::benchmarks::eviction::RecordedKeys;
 use crate::benchmarks::miss_ratio::{self, CACHE, CPU, CPU_OVER_RANDOM};
 use crate::load::recorded::Directives;
 use crate::measure::{DISTURBING_PERCENT, Machine};
@@ -70,6 +71,8 @@ pub(crate) struct Section {
     /// The present setup: the compared directives of the server whose recording was replayed. Empty if it is unknown.
     #[serde(skip_serializing_if = "Directives::is_empty")]
     pub(crate) recorded_directives: Directives,
+    #[serde(skip)]
+    pub(crate) recorded_keys: Option<RecordedKeys>,
     /// Sentences on what the measurement leaves out, although its command does not say so.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) limits: Vec<String>,
@@ -269,6 +272,7 @@ impl Section {
         self.other_load.extend(other.other_load);
         self.settings.join(other.settings);
         self.recorded_directives.extend(other.recorded_directives);
+        self.recorded_keys = self.recorded_keys.take().or(other.recorded_keys);
         add_new(&mut self.limits, other.limits);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);

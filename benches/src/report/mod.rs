@@ -11,6 +11,7 @@ mod comparison;
 mod curves;
 pub(crate) mod docs;
 pub(crate) mod export;
+mod families;
 mod lessons;
 mod look;
 mod marker;

@@ -5,7 +5,7 @@ use super::comparison::comparisons;
 use super::page::{Page, SCREEN_STYLE};
 use super::screen::Screen;
 use super::spec::Summary;
-use super::{INVALID, Table, lessons, number, sweeps};
+use super::{INVALID, Table, families, lessons, number, sweeps};
 use crate::compare::effect;
 use crate::measure::Stats;
 use crate::record::row::ALL_MISSED;
@@ -128,11 +128,18 @@ pub(super) fn add_conditions(page: &mut Page, record: &Record) {
 
 /// The results of a run for the terminal. A warning about the build comes last, so that it does not scroll away.
 pub(crate) fn text(record: &Record, is_verbose: bool) -> String {
-    let results = match (lessons::experiments(record), only_screen(record)) {
+    let mut results = match (lessons::experiments(record), only_screen(record)) {
         (Some(experiments), _) => lessons::text(&experiments),
         (None, Some(screen)) => screen.text(&warnings(&record.sections[0]), is_verbose),
         (None, None) => tables(record, is_verbose),
     };
+    for keys in record
+        .sections
+        .iter()
+        .filter_map(|one| one.recorded_keys.as_ref())
+    {
+        results += &format!("\n\n{}", families::text(keys));
+    }
     match record.build_warning() {
         Some(warning) => format!("{}\n\n{warning}", results.trim_end()),
         None => results,

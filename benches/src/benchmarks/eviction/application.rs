@@ -6,8 +6,9 @@ use std::collections::HashSet;
 
 use anyhow::Result;
 
-use super::{PERMANENT, WITH_TTL};
+use super::{Family, PERMANENT, WITH_TTL};
 use crate::benchmarks::miss_ratio::warm_up_of;
+use crate::load::recorded::Directives;
 use crate::parameters::{Scenario, rounded_down};
 use crate::report::thousands;
 use crate::trace::Trace;
@@ -67,10 +68,23 @@ pub(super) enum CacheDatabase {
     Unused(u32),
 }
 
-impl Default for CacheDatabase {
-    fn default() -> Self {
-        Self::Unused(1)
+impl CacheDatabase {
+    pub(super) const fn number(self) -> u32 {
+        match self {
+            Self::Own(db) | Self::Unused(db) => db,
+        }
     }
+}
+
+/// The keys that must not be evicted. They decide which setups are safe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OtherKeys {
+    None,
+    WithoutTtl,
+    /// At least one has a TTL.
+    WithTtl,
+    /// The recording does not show them all.
+    Unseen,
 }
 
 #[derive(Debug, Default)]
@@ -78,11 +92,16 @@ pub(super) struct Application {
     pub(super) steps: Vec<Step>,
     /// The number of steps at the start whose hits and misses do not count.
     pub(super) warm_up: usize,
-    pub(super) cache_database: CacheDatabase,
-    /// Whether the real application has further keys, of which nothing is known.
-    pub(super) has_unseen_keys: bool,
+    /// `None` if it is only a guess which keys are cache entries.
+    pub(super) other_keys: Option<OtherKeys>,
+    pub(super) cache_database: Option<CacheDatabase>,
     /// For the caption of the results.
     pub(super) description: String,
+    /// Why the steps cannot rank the policies, if they cannot.
+    pub(super) too_short: Option<String>,
+    /// The keys of a recording, and the directives of its server.
+    pub(super) families: Vec<Family>,
+    pub(super) directives: Directives,
 }
 
 /// A write of each key that a server without a limit has when it is at its fullest.
@@ -139,9 +158,14 @@ impl Application {
         Ok(Self {
             steps,
             warm_up,
-            cache_database: CacheDatabase::default(),
-            has_unseen_keys: false,
+            other_keys: Some(if permanent > 0 {
+                OtherKeys::WithoutTtl
+            } else {
+                OtherKeys::None
+            }),
+            cache_database: Some(CacheDatabase::Unused(1)),
             description,
+            ..Self::default()
         })
     }
 
@@ -151,16 +175,29 @@ impl Application {
             .any(|step| matches!(step.action, Action::Lookup(_)))
     }
 
-    /// How many permanent keys it stores, and how many of them with a TTL.
-    pub(super) fn permanent_keys(&self) -> (usize, usize) {
-        let (mut all, mut with_ttl) = (HashSet::new(), HashSet::new());
-        for step in &self.steps {
-            if let Action::Store(object) = step.action {
-                all.insert(step.key);
-                with_ttl.extend(object.expiry.map(|_| step.key));
-            }
-        }
-        (all.len(), with_ttl.len())
+    /// The keys of the cache entries.
+    pub(super) fn entries(&self) -> HashSet<u32> {
+        self.keys_with(|action| matches!(action, Action::Lookup(_) | Action::Refill(_)))
+    }
+
+    pub(super) fn permanent_keys(&self) -> HashSet<u32> {
+        self.keys_with(|action| matches!(action, Action::Store(_)))
+    }
+
+    fn keys_with(&self, is_wanted: fn(Action) -> bool) -> HashSet<u32> {
+        let steps = self.steps.iter().filter(|step| is_wanted(step.action));
+        steps.map(|step| step.key).collect()
+    }
+
+    /// The database that the cache needs for itself, if a volatile policy may evict other keys or may find too few entries.
+    pub(super) fn needed_database(&self) -> Option<u32> {
+        let lacks_ttl = |action| matches!(action, Action::Lookup(object) | Action::Refill(object) if object.expiry.is_none());
+        let is_needed = match self.other_keys? {
+            OtherKeys::None => false,
+            OtherKeys::WithoutTtl => !self.keys_with(lacks_ttl).is_empty(),
+            OtherKeys::WithTtl | OtherKeys::Unseen => true,
+        };
+        Some(self.cache_database.filter(|_| is_needed)?.number())
     }
 
     pub(super) fn largest_value(&self) -> usize {

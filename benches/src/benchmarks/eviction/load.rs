@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
@@ -42,6 +42,10 @@ pub(super) struct CacheLoad<'a> {
     depth: usize,
     /// The other values are its prefixes.
     longest_value: String,
+    /// The keys that live in `cache_database`. The others have a different database.
+    separated: HashSet<u32>,
+    cache_database: u32,
+    selected: u32,
     pub(super) answered: Answered,
     pub(super) log: ReplyLog,
 }
@@ -52,9 +56,17 @@ impl<'a> CacheLoad<'a> {
             client,
             depth,
             longest_value: value(application.largest_value()),
+            separated: HashSet::new(),
+            cache_database: 1,
+            selected: 0,
             answered: Answered::default(),
             log: ReplyLog::default(),
         }
+    }
+
+    /// Keeps the cache entries of the `application`, and only these, in the database `db`.
+    pub(super) fn separate_cache(&mut self, application: &Application, db: u32) {
+        (self.separated, self.cache_database) = (application.entries(), db);
     }
 
     /// Sends `rate` steps per second, in pipelines. Each pipeline begins with the refills for the previous one.
@@ -81,14 +93,20 @@ impl<'a> CacheLoad<'a> {
             }
 
             requests.clear();
+            let mut selects = Vec::new();
             for &step in &batch {
+                selects.push(self.select(step.key, &mut requests));
                 self.encode(step, &mut requests);
             }
             await_time(due);
             let sent = Instant::now();
             self.client.send_requests(&requests)?;
 
-            for &step in &batch {
+            for (&step, has_selected) in batch.iter().zip(selects) {
+                if has_selected {
+                    let reply = self.client.answer()?;
+                    ensure!(!reply.is_error(), "SELECT: {}", reply.text());
+                }
                 refills.extend(self.answered.count(step, &self.client.answer()?));
             }
             let now = Instant::now();
@@ -103,6 +121,20 @@ impl<'a> CacheLoad<'a> {
         let checks = Vec::from_iter(keys.map(|&key| Action::Check.on(key)));
         self.send(&checks, f64::INFINITY)?;
         Ok(self.answered)
+    }
+
+    /// Writes a SELECT if `key` is in another database than the last one, and returns whether it has.
+    fn select(&mut self, key: u32, out: &mut Vec<u8>) -> bool {
+        let db = if self.separated.contains(&key) {
+            self.cache_database
+        } else {
+            u32::from(self.cache_database == 0)
+        };
+        let is_needed = std::mem::replace(&mut self.selected, db) != db;
+        if is_needed {
+            write_request(&["SELECT", &db.to_string()], out);
+        }
+        is_needed
     }
 
     fn encode(&self, step: Step, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@
 mod application;
 mod load;
 mod recorded;
+mod setup;
 
 use std::collections::HashMap;
 use std::net::ToSocketAddrs as _;
@@ -14,8 +15,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 
-use self::application::{Application, CacheDatabase, Step};
+use self::application::{Application, CacheDatabase, OtherKeys, Step};
 use self::load::{Answered, CacheLoad};
+pub(crate) use self::recorded::Family;
+pub(crate) use self::setup::{POLICY_OF_DATABASES, Setup};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
@@ -29,7 +32,7 @@ use crate::measure::Process;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, number, owned, values_of};
 use crate::plugins;
 use crate::record::row::ALL_MISSED;
-use crate::record::{Row, distinct};
+use crate::record::{Row, add_new, distinct};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
 use crate::sweep::{self, Variant};
@@ -50,6 +53,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         )
         .with_role(Role::List),
         WORKLOAD.instead_of(TRACE.name),
+        EVICTABLE,
         TRACE,
         Parameter::text(
             "share",
@@ -107,6 +111,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     measure: round,
 };
 
+pub(crate) const EVICTABLE: Parameter = Parameter::patterns(
+    "evictable",
+    "the keys of the recording that may be lost, as patterns such as 'page:*'; without it, there is no advice to evict",
+)
+.private("PATTERN");
 pub(crate) const WITH_TTL: &str = "with-ttl";
 const PERMANENT: &str = "permanent";
 
@@ -114,12 +123,16 @@ const PERMANENT: &str = "permanent";
 pub(crate) const MISSES: &str = "misses, %";
 pub(crate) const LOST: &str = "permanent keys lost";
 pub(crate) const PERMANENT_KEYS: &str = "permanent keys";
-pub(crate) const PERMANENT_WITH_TTL: &str = "permanent keys with a TTL";
-/// The number of a database that only the cache entries use, or else of one to which they can move.
-pub(crate) const OWN_DATABASE: &str = "database of the cache";
-pub(crate) const UNUSED_DATABASE: &str = "unused database";
-/// The note of a row whose recording lacks some keys, which may have TTLs.
+/// The note of a row whose setup can evict only cache entries.
+pub(crate) const PROTECTS: &str = "cannot evict the other keys";
+/// The notes that say what the other keys are like. Without one of them, they have no TTL.
+pub(crate) const NO_OTHER_KEYS: &str = "all keys may be evicted";
+pub(crate) const OTHERS_WITH_TTL: &str = "some of the other keys have a TTL";
 pub(crate) const UNSEEN_KEYS: &str = "not all keys are known";
+/// The note of a row whose cache entries have a database for themselves already.
+pub(crate) const OWN_DATABASE: &str = "the cache has its own database";
+/// The beginning of the note of a row whose misses are no basis for a ranking.
+pub(crate) const TOO_SHORT: &str = "The replay is too short to rank the policies";
 pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
 pub(crate) const MAXMEMORY: &str = "maxmemory";
 pub(crate) const REFUSED: &str = "refused writes, %";
@@ -169,14 +182,11 @@ fn round(round: &mut Round) -> Result<()> {
         applications.insert(scenario, application);
     }
 
-    let policies = match values_of(&round.params, "policy") {
-        [] if !applications.values().any(Application::is_cache) => owned(&SCOPES),
-        given => policies(given),
-    };
-    let variants = sweep::variants_of(round, &policies)?;
+    let first = &applications[&round.scenarios()[0]];
+    put_recording(round, first);
     let live = values_of(&round.params, "live").iter();
     round.systems.extend(live.map(|text| running_server(text)));
-    let contenders = contenders(&round.systems, &variants)?;
+    let contenders = contenders_for(round, first)?;
 
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
@@ -193,7 +203,11 @@ fn round(round: &mut Round) -> Result<()> {
             return Ok(());
         }
         with_cache(trial, |client, _| {
-            limit(client, maxmemory(trial, &sizes)?, "allkeys-lru")?;
+            limit(
+                client,
+                maxmemory(trial, &sizes)?,
+                &Setup::of_policy("allkeys-lru"),
+            )?;
             row.detail(SPEED, speed(trial, client, &applications[trial.scenario])?);
             Ok(())
         })
@@ -215,7 +229,11 @@ fn round(round: &mut Round) -> Result<()> {
         let maxmemory = maxmemory(trial, &sizes)?;
 
         with_cache(trial, |client, process| {
-            limit(client, maxmemory, &contender.variant.policy)?;
+            limit(
+                client,
+                maxmemory,
+                &Setup::of_settings(&trial.system.settings),
+            )?;
             measure(
                 trial,
                 client,
@@ -256,13 +274,32 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
+/// Adds what the screen shows of the recorded server, if the `application` comes from a recording.
+fn put_recording(round: &mut Round, application: &Application) {
+    if let Some(path) = values_of(&round.params, WORKLOAD.name).first() {
+        round.results.recorded_directives = application.directives.clone();
+        round.results.recorded_keys = Some(RecordedKeys {
+            path: path.clone(),
+            families: application.families.clone(),
+        });
+    }
+}
+
 fn policy_setting(row: &Row) -> Option<&String> {
     row.settings
         .iter()
         .find(|setting| setting.starts_with("policy="))
 }
 
-/// A server with a policy.
+/// The keys of a recording. Their names are private, so only the terminal shows them.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordedKeys {
+    /// The path of the recording.
+    pub(crate) path: String,
+    pub(crate) families: Vec<Family>,
+}
+
+/// A server with a setup.
 struct Contender {
     system: System,
     /// The name of the server without the policy.
@@ -270,8 +307,52 @@ struct Contender {
     variant: Variant,
 }
 
-/// Pairs each server with each variant of the policies. Only Dovetail has parameters, so a peer runs each policy once.
-fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>> {
+/// The contenders that the parameters ask for. By default, they include the present setup and those that can be advised.
+fn contenders_for(round: &Round, application: &Application) -> Result<Vec<Contender>> {
+    let given = values_of(&round.params, "policy");
+    let mut policies = match given {
+        [] if !application.is_cache() => owned(&SCOPES),
+        given => policies(given),
+    };
+    let known = maxmemory_policies(plugins::backends().eviction_policies());
+    let present = Setup::present(&application.directives);
+    let present = present.filter(|present| known.contains(&present.policy));
+    if given.is_empty() {
+        add_new(
+            &mut policies,
+            present.iter().map(|present| present.policy.clone()),
+        );
+    }
+
+    let in_use = present.as_ref().and_then(|present| present.database);
+    let in_use = in_use.filter(|&db| application.cache_database == Some(CacheDatabase::Own(db)));
+    let database = application.needed_database().or(in_use);
+    let mut all = contenders(
+        &round.systems,
+        &sweep::variants_of(round, &policies)?,
+        database,
+    )?;
+
+    // If only a separate database is safe, the classic policies are enough to show why.
+    let is_unsafe = |others| matches!(others, OtherKeys::WithTtl | OtherKeys::Unseen);
+    if given.is_empty() && database.is_some() && application.other_keys.is_some_and(is_unsafe) {
+        all.retain(|contender| {
+            let setup = Setup::of_settings(&contender.system.settings);
+            setup.database.is_some()
+                || CLASSIC.contains(&setup.policy.as_str())
+                || Some(setup) == present
+        });
+    }
+    Ok(all)
+}
+
+/// Pairs each server with each variant of the policies, and each allkeys policy also with the `database` of the cache, if that
+/// is given. Only Dovetail has parameters and a policy per database, so a peer runs each policy once.
+fn contenders(
+    servers: &[System],
+    variants: &[Variant],
+    database: Option<u32>,
+) -> Result<Vec<Contender>> {
     let is_swept = variants.iter().any(|variant| variant.values.is_some());
     ensure!(
         !is_swept || servers.iter().any(|server| server.kind != Kind::Peer),
@@ -290,12 +371,22 @@ fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>
         } else {
             variants
         };
-        for variant in own {
+        let in_database = own.iter().filter(|variant| {
+            database.is_some()
+                && server.kind != Kind::Peer
+                && variant.policy.starts_with(Scope::AllKeys.prefix())
+        });
+        let in_server = own.iter().map(|variant| (variant, None));
+        for (variant, database) in in_server.chain(in_database.map(|variant| (variant, database))) {
+            let policy = variant.policy.clone();
             let mut system = variant.applied_to(server);
             system.name = format!("{} {}", server.name, variant.name());
-            // The screen names a row by its settings, and takes the first for the policy.
-            let policy = vec![format!("policy={}", variant.policy)];
-            system.settings = [policy, variant.labels(), system.settings].concat();
+            system
+                .name
+                .extend(database.map(|db| format!(" in database {db}")));
+            // The screen names a row by its settings.
+            let setup = Setup { policy, database }.settings();
+            system.settings = [setup, variant.labels(), system.settings].concat();
             all.push(Contender {
                 system,
                 server: server.name.clone(),
@@ -484,11 +575,13 @@ fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     Ok((fixed + growth * share / 100.0).floor())
 }
 
-fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
-    let reply = client.ask(&["CONFIG", "SET", "maxmemory-policy", policy])?;
-    if reply.is_error() {
-        // Cut off the list of all valid names that some servers append to the error.
-        bail!("{}", reply.text().split(" - ").next().unwrap_or_default());
+fn limit(client: &mut Client, maxmemory: f64, setup: &Setup) -> Result<()> {
+    for (name, value) in setup.directives() {
+        let reply = client.ask(&["CONFIG", "SET", name, &value])?;
+        if reply.is_error() {
+            // Cut off the list of all valid names that some servers append to the error.
+            bail!("{}", reply.text().split(" - ").next().unwrap_or_default());
+        }
     }
     client.configure("maxmemory", &maxmemory.to_string())
 }
@@ -570,7 +663,11 @@ fn measure(
     let (warm_up, counted) = steps.split_at(application.warm_up);
 
     let evicted_before = evicted(client)?;
+    let setup = Setup::of_settings(&trial.system.settings);
     let mut load = cache_load(trial, client, application);
+    if let Some(db) = setup.database {
+        load.separate_cache(application, db);
+    }
     if trial.is_first {
         load.log.start();
     }
@@ -592,7 +689,7 @@ fn measure(
     let answered = load.finish()?;
 
     let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;
-    put_application(row, application);
+    put_application(row, application, &setup);
     row.higher_is_better(HIT_RATIO, hit_ratio);
     row.lower_is_better(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
     row.detail(MISSES, 100.0 - hit_ratio);
@@ -600,7 +697,9 @@ fn measure(
         REFUSED,
         100.0 * answered.refused as f64 / answered.writes as f64,
     );
-    row.highest(LOST, answered.lost.len() as f64);
+    // A guess at the cache entries must not look like a promise for the other keys.
+    let is_guess = application.other_keys.is_none() && application.is_cache();
+    row.highest(LOST, (!is_guess).then_some(answered.lost.len() as f64));
 
     if trial.scenario.given(WORKLOAD.name).is_none() {
         put_entries(client, &answered, row)?;
@@ -619,18 +718,27 @@ fn measure(
 }
 
 /// Adds what the advice must know about the application's keys.
-fn put_application(row: &mut Row, application: &Application) {
+fn put_application(row: &mut Row, application: &Application, setup: &Setup) {
     row.note(&application.description);
-    if application.has_unseen_keys {
-        row.note(UNSEEN_KEYS);
+    if let Some(text) = &application.too_short {
+        row.note(text);
     }
+    row.detail(PERMANENT_KEYS, application.permanent_keys().len() as f64);
 
-    let (permanent, with_ttl) = application.permanent_keys();
-    row.detail(PERMANENT_KEYS, permanent as f64);
-    row.detail(PERMANENT_WITH_TTL, with_ttl as f64);
-    match application.cache_database {
-        CacheDatabase::Own(db) => row.detail(OWN_DATABASE, f64::from(db)),
-        CacheDatabase::Unused(db) => row.detail(UNUSED_DATABASE, f64::from(db)),
+    let Some(others) = application.other_keys else {
+        return;
+    };
+    match others {
+        OtherKeys::None => row.note(NO_OTHER_KEYS),
+        OtherKeys::WithoutTtl => {}
+        OtherKeys::WithTtl => row.note(OTHERS_WITH_TTL),
+        OtherKeys::Unseen => row.note(UNSEEN_KEYS),
+    }
+    if setup.protects(others) {
+        row.note(PROTECTS);
+    }
+    if matches!(application.cache_database, Some(CacheDatabase::Own(_))) {
+        row.note(OWN_DATABASE);
     }
 }
 
@@ -638,10 +746,9 @@ fn put_application(row: &mut Row, application: &Application) {
 fn put_entries(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
     let info = client.info("keyspace")?;
     let count = |name: &str| {
-        let mut counts = info.field("db0").unwrap_or_default().split(',');
-        counts
-            .find_map(|field| field.strip_prefix(name))
-            .map_or(Ok(0), str::parse::<u64>)
+        let fields = info.0.split([':', ',', '\r']);
+        let counts = fields.filter_map(|field| field.strip_prefix(name));
+        counts.map(str::parse::<u64>).sum::<Result<u64, _>>()
     };
     let keys = count("keys=")?.saturating_sub(answered.entrusted.len() as u64);
     let expiring = count("expires=")?;
@@ -695,7 +802,7 @@ mod tests {
             System::new("dovetail", Kind::Dovetail(String::new()), []),
             System::new("redis", Kind::Peer, []),
         ];
-        let all = contenders(&servers, &variants).unwrap();
+        let all = contenders(&servers, &variants, None).unwrap();
         let names = Vec::from_iter(all.iter().map(|one| one.system.name.as_str()));
         assert_eq!(
             names,
@@ -707,7 +814,7 @@ mod tests {
         );
         let options = r#"["--backend-parameters", "2q.kin=0.2"]"#;
         assert!(format!("{:?}", all[1].system).contains(options));
-        assert!(contenders(&servers[1..], &variants).is_err());
+        assert!(contenders(&servers[1..], &variants, None).is_err());
     }
 
     #[test]

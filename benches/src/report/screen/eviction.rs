@@ -1,28 +1,35 @@
-//! The screen of `eviction`: the policy for a pure cache, and the settings that also keep the other keys.
+//! The screen of `eviction`: the setup with the fewest misses among those that can evict only what may be lost.
 //!
-//! Invariant: a policy is safe for a key only if it cannot evict it. That it has not done so in a short run proves nothing.
+//! Invariants: 1. only the user says which keys of a recording may be lost; 2. a setup is safe for a key only if it cannot
+//! evict it; 3. each advised setup is a row of the table.
+//! Not here: the names of the keys, because the page has this screen too. See `report/families.rs`.
 
-use crate::sweep;
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
-use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars};
-use super::{Advice, Screen, listed, name_cell, rounded, with_short_names, with_unit};
+use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
+use super::{Advice, Screen, directives_of, name_cell, with_short_names, with_unit};
 use crate::benchmarks::eviction::{
-    CPU, LOST, MAXMEMORY, MISSES, OWN_DATABASE, PERMANENT_KEYS, PERMANENT_WITH_TTL, REFUSED,
-    UNSEEN_KEYS, UNUSED_DATABASE,
+    CPU, EVICTABLE, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
+    PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNSEEN_KEYS,
 };
 use crate::benchmarks::replay::WORKLOAD;
-use crate::measure::Verdict;
 use crate::record::{Row, Section};
 use crate::report::{Table, number, thousands};
 use crate::server::Kind;
 
-/// A conclusion names at most this many policies that may be as good as the best.
-const RIVALS_MAX: usize = 2;
+/// What follows the name of the recorded server's setup, or else that of the default.
+const PRESENT: &str = " (present)";
+const DEFAULT: &str = " (default)";
+/// The value of `maxmemory` for a server whose limit is unknown, or that has none.
+const AUTO: &str = "auto";
 
 const ABOUT_SCOPES: &str = "When memory is full, an allkeys policy may evict any key, a volatile one only keys with a TTL, \
     and noeviction none: it refuses writes instead. The rest of a name says which key goes first. With lru, it is the one that \
     was unused the longest. sieve, s3fifo and wtinylfu also favour keys that were read more than once.";
+const ABOUT_MISSES: &str = "A miss is a read of a cache entry that finds nothing, so that the application must compute it \
+    again. Among the setups that protect the same keys, a change is advised only if it saves more than 5 % of the misses.";
+const ABOUT_AUTO: &str = "No policy applies without maxmemory. auto takes 60 to 80 % of the memory of the machine or the \
+    container, so set a size instead if other programs need it.";
 
 /// `None` for several scenarios or other servers, which need the full tables.
 pub(super) fn screen(section: &Section) -> Option<Screen> {
@@ -32,28 +39,42 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     }
 
-    let rows = with_short_names(section, "policy");
-    let kind = adjective(first);
+    let rows = named_rows(section);
     let is_cache = first.metric(MISSES).is_some();
-    let (advice, table, columns) = if is_cache {
-        let columns = format!(
-            "A miss is a read of a cache entry that finds nothing, so that the application must compute it again. It cannot \
-             do that for the {kind} keys. The fewest misses decide."
-        );
-        (advice_for_cache(&rows), table_of_cache(&rows), columns)
-    } else {
-        let columns = "The table shows what happens if the data do not fit.".to_owned();
-        (advice_without_cache(), table_without_cache(&rows), columns)
+    let advisor = Advisor {
+        section,
+        rows: &rows,
+    };
+    let advice = match first.scenario.given(WORKLOAD.name) {
+        _ if !is_cache => {
+            advisor.no_eviction("nothing shows that the application can recompute a lost key.")
+        }
+        Some(_) if first.scenario.given(EVICTABLE.name).is_none() => advisor.ranking_only(),
+        _ => advisor.for_cache(),
     };
 
+    let (table, columns) = if is_cache {
+        (table_of_cache(&rows), ABOUT_MISSES)
+    } else {
+        (
+            table_without_cache(&rows),
+            "The table shows what happens if the data do not fit.",
+        )
+    };
+    let mut explanation = vec![ABOUT_SCOPES.to_owned(), columns.to_owned()];
+    if !advice.directives.is_empty() && advisor.maxmemory() == AUTO {
+        explanation.push(ABOUT_AUTO.to_owned());
+    }
+
     let caption = format!(
-        "{} To make the policies evict, maxmemory is {} MB.",
+        "{} To make the policies evict, maxmemory is {} MB in this run.",
         first.notes.first()?,
         number(first.value_of(MAXMEMORY)? / 1e6)
     );
+    let lost = crate::report::capital(lost_heading(first));
     let mut chart = vec![
         bars("Cache misses (%)", &rows, (MISSES, 1.0), &advice),
-        bars(&format!("Lost {kind} keys"), &rows, (LOST, 1.0), &advice),
+        bars(&lost, &rows, (LOST, 1.0), &advice),
     ];
     chart.retain(|group| group.bars.iter().any(|bar| bar.value > 0.0));
     Some(Screen {
@@ -66,18 +87,43 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         caption,
         course: "the replay, which sends pipelines as fast as the slowest policy allows",
         table,
-        explanation: vec![ABOUT_SCOPES.to_owned(), columns],
+        explanation,
         chart,
         rows,
     })
 }
 
-/// The word for the keys that cannot be recomputed. Those of a recording may have a TTL, so "permanent" would mislead.
-fn adjective(row: &Row) -> &'static str {
-    match row.scenario.given(WORKLOAD.name) {
-        Some(_) => "irreplaceable",
-        None => "permanent",
+/// The rows with their names on the screen, such as "allkeys-lru in database 1 (present)".
+fn named_rows(section: &Section) -> Vec<Row> {
+    let directives = &section.recorded_directives;
+    let present = Setup::present(directives);
+    let mut rows = with_short_names(section, "policy");
+    for row in &mut rows {
+        row.system = row.system.replace(" database=", " in database ");
     }
+    if let Some(row) = rows.iter_mut().find(|row| Some(setup_of(row)) == present) {
+        row.system += if directives.is_empty() {
+            DEFAULT
+        } else {
+            PRESENT
+        };
+    }
+    rows
+}
+
+fn setup_of(row: &Row) -> Setup {
+    Setup::of_settings(&row.settings)
+}
+
+fn is_present(row: &Row) -> bool {
+    row.system.ends_with(PRESENT)
+}
+
+/// The name of a row in a sentence.
+fn name_of(row: &Row) -> &str {
+    row.system
+        .trim_end_matches(PRESENT)
+        .trim_end_matches(DEFAULT)
 }
 
 /// Whether the metric `label` is above 0.
@@ -85,31 +131,54 @@ fn has(row: &Row, label: &str) -> bool {
     row.value_of(label).is_some_and(|value| value > 0.0)
 }
 
+fn takes_all_writes(row: &Row) -> bool {
+    row.invalid.is_none() && !has(row, REFUSED)
+}
+
 fn count(row: &Row, label: &str) -> String {
     thousands(&format!("{:.0}", row.value_of(label).unwrap_or(0.0)))
 }
 
+fn misses(row: &Row) -> String {
+    row.value_of(MISSES)
+        .map_or("-".to_owned(), |percent| format!("{percent:.1} %"))
+}
+
+/// The keys of a recording that cannot be recomputed may have a TTL, so "permanent" would mislead.
+fn lost_heading(row: &Row) -> &'static str {
+    match row.scenario.given(WORKLOAD.name) {
+        Some(_) => "other keys lost",
+        None => "permanent keys lost",
+    }
+}
+
 fn table_of_cache(rows: &[Row]) -> Table {
-    let lost = format!("{} keys lost", adjective(&rows[0]));
-    let mut table = Table::new(&["", "cache misses", &lost, "refused writes"]);
+    let has_others = rows[0].metric(LOST).is_some() && !rows[0].has_note(NO_OTHER_KEYS);
+    let mut header = vec!["", "cache misses"];
+    header.extend(has_others.then(|| lost_heading(&rows[0])));
+    header.push("refused writes");
+
+    let mut table = Table::new(&header);
     for row in rows {
-        let unless_none = |label, text| {
-            if has(row, label) {
-                text
-            } else {
-                "none".to_owned()
-            }
+        let lost = if has(row, LOST) {
+            format!("{} of {}", count(row, LOST), count(row, PERMANENT_KEYS))
+        } else if row.has_note(PROTECTS) {
+            "none".to_owned()
+        } else {
+            "possible".to_owned()
         };
-        table.row(vec![
-            name_cell(row),
-            row.value_of(MISSES)
-                .map_or("-".to_owned(), |percent| format!("{percent:.1} %")),
-            unless_none(
-                LOST,
-                format!("{} of {}", count(row, LOST), count(row, PERMANENT_KEYS)),
-            ),
-            unless_none(REFUSED, with_unit(row.value_of(REFUSED), "%")),
-        ]);
+        let refused = if has(row, REFUSED) {
+            with_unit(row.value_of(REFUSED), "%")
+        } else {
+            "none".to_owned()
+        };
+        let cells = [name_cell(row), misses(row)].into_iter();
+        table.row(
+            cells
+                .chain(has_others.then_some(lost))
+                .chain([refused])
+                .collect(),
+        );
     }
     table
 }
@@ -125,218 +194,350 @@ fn table_without_cache(rows: &[Row]) -> Table {
     table
 }
 
-fn advice_without_cache() -> Advice {
-    let text = format!(
-        "Use {NO_EVICTION}, with enough memory for all data: nothing shows that the application can recompute a lost key."
-    );
-    let mut advice = Advice::default();
-    advice.recommend(
-        NO_EVICTION,
-        text,
-        vec![format!("maxmemory-policy {NO_EVICTION}")],
-    );
-    advice
+/// The row with the fewest misses. `None` if there is none, or there are several and too few rounds.
+fn best_of<'a>(rows: &[&'a Row]) -> Option<&'a Row> {
+    match rows {
+        [only] => Some(only),
+        _ => Some(Ranking::by(rows.iter().copied(), MISSES)?.best),
+    }
 }
 
-fn advice_for_cache(rows: &[Row]) -> Advice {
-    if Ranking::by(rows, MISSES).is_none() {
-        return Advice::without_verdict(TOO_FEW_ROUNDS);
-    }
-    let writable = Vec::from_iter(
-        rows.iter()
-            .filter(|row| row.invalid.is_none() && !has(row, REFUSED)),
-    );
-    // A volatile policy begins to refuse writes once the application stores entries without a TTL.
-    let evicts_any_key = |row: &&Row| policy_of(row).starts_with(Scope::AllKeys.prefix());
-    let unrestricted = Vec::from_iter(writable.iter().copied().filter(evicts_any_key));
-    let Some(best) = Choice::among(&unrestricted).or_else(|| Choice::among(&writable)) else {
-        return Advice::without_verdict("No verdict: each of these policies refuses writes.");
-    };
+struct Advisor<'a> {
+    section: &'a Section,
+    rows: &'a [Row],
+}
 
-    let mut advice = Advice::default();
-    let (first, kind) = (&rows[0], adjective(&rows[0]));
-    let may_have_others = has(first, PERMANENT_KEYS) || first.has_note(UNSEEN_KEYS);
-    if !may_have_others {
-        advice.recommend(
-            &best.row.system,
-            format!("If any key may be lost, use {}", best.text()),
-            best.directives(),
+impl<'a> Advisor<'a> {
+    /// The sentences that say so, if the misses are no basis for a ranking.
+    fn too_short(&self) -> Option<String> {
+        self.rows[0]
+            .notes
+            .iter()
+            .find(|note| note.starts_with(TOO_SHORT))
+            .cloned()
+    }
+
+    /// The limit for the user's server. That of the run fits only the replay, unless the user has chosen it.
+    fn maxmemory(&self) -> String {
+        let scenario = &self.rows[0].scenario;
+        let given = scenario
+            .given(MAXMEMORY)
+            .map(|_| scenario.number_of(MAXMEMORY).to_string());
+        let recorded = self
+            .section
+            .recorded_directives
+            .get(MAXMEMORY)
+            .filter(|bytes| *bytes != "0");
+        given
+            .or(recorded.cloned())
+            .unwrap_or_else(|| AUTO.to_owned())
+    }
+
+    /// All lines that turn the present setup into `setup`.
+    fn directives(&self, setup: &Setup) -> Vec<String> {
+        let mut lines = vec![format!("{MAXMEMORY} {}", self.maxmemory())];
+        lines.extend(
+            setup
+                .directives()
+                .iter()
+                .map(|(name, value)| format!("{name} {value}")),
         );
-        return advice;
+        let of_databases = self.section.recorded_directives.get(POLICY_OF_DATABASES);
+        if setup.database.is_none() && of_databases.is_some_and(|pairs| !pairs.is_empty()) {
+            lines.push(format!("{POLICY_OF_DATABASES} \"\""));
+        }
+        lines
     }
 
-    let is_volatile =
-        |row: &&Row| policy_of(row).starts_with(Scope::Volatile.prefix()) && !has(row, LOST);
-    let volatile = Vec::from_iter(writable.iter().copied().filter(is_volatile));
-    let may_have_ttls = has(first, PERMANENT_WITH_TTL) || first.has_note(UNSEEN_KEYS);
-    match Choice::among(&volatile).filter(|_| !may_have_ttls) {
-        Some(safe) => {
-            let text = format!(
-                "To keep the {kind} keys, use {} Those keys have no TTL, so it cannot evict them.",
-                safe.text()
+    fn recommend(&self, advice: &mut Advice, row: &Row, text: String) {
+        let mut lines = self.directives(&setup_of(row));
+        lines.extend(directives_of(self.section, row, &[]));
+        advice.recommend(&row.system, text, lines);
+    }
+
+    fn no_eviction(&self, reason: &str) -> Advice {
+        let row = self
+            .rows
+            .iter()
+            .find(|row| setup_of(row).policy == NO_EVICTION);
+        let verb = if row.is_some_and(is_present) {
+            "Keep"
+        } else {
+            "Use"
+        };
+        let text = format!("{verb} {NO_EVICTION}, with enough memory for all data: {reason}");
+        let Some(row) = row else {
+            return Advice::without_verdict(text);
+        };
+        let mut advice = Advice::default();
+        self.recommend(&mut advice, row, text);
+        advice
+    }
+
+    /// For a recording of which nobody has said what may be lost.
+    fn ranking_only(&self) -> Advice {
+        let mut advice = Advice::without_verdict(
+            "No advice yet: only you know which keys may be lost. Name them with evictable=PATTERN. In a recording, sessions \
+             and revoked tokens can look like a cache, and only noeviction keeps every key.",
+        );
+        let ranking = || {
+            let best = best_of(&Vec::from_iter(
+                self.rows.iter().filter(|row| takes_all_writes(row)),
+            ))?;
+            Some(format!(
+                "For the keys that look like a cache, {} has the fewest misses: {}.",
+                name_of(best),
+                misses(best)
+            ))
+        };
+        advice.conclusion.extend(self.too_short().or_else(ranking));
+        advice
+    }
+
+    fn for_cache(&self) -> Advice {
+        if self.too_short().is_none() && Ranking::by(self.rows, MISSES).is_none() {
+            return Advice::without_verdict(TOO_FEW_ROUNDS);
+        }
+
+        let first = &self.rows[0];
+        let is_recording = first.scenario.given(WORKLOAD.name).is_some();
+        let Some(safe) = self.choose(|row| row.has_note(PROTECTS) && !has(row, LOST)) else {
+            return self.no_eviction(
+                "none of these policies both takes every write and protects the other keys. To let the cache evict, give it a \
+                 server of its own.",
             );
-            advice.recommend(&safe.row.system, text, safe.directives());
-        }
-        None => recommend_own_database(&mut advice, &best),
-    }
-
-    if advice.choices[0] != best.row.system || may_have_ttls {
-        let text = format!("If any key may be lost, use {}", best.text());
-        advice.recommend(&best.row.system, text, best.directives());
-    }
-    advice
-}
-
-/// Lets the `cache` policy apply to one database only. That is safe even before the entries have moved there.
-fn recommend_own_database(advice: &mut Advice, cache: &Choice<'_>) {
-    let row = cache.row;
-    let (own, unused) = (row.value_of(OWN_DATABASE), row.value_of(UNUSED_DATABASE));
-    let (db, policy) = (own.or(unused).unwrap_or(1.0), policy_of(row));
-    let how = match own {
-        Some(_) => format!("let {policy} evict only from database {db}, which has the cache"),
-        None => {
-            format!("move the cache entries to database {db}, and let {policy} evict only there")
-        }
-    };
-    let why = if has(row, PERMANENT_WITH_TTL) {
-        let with_ttl = count(row, PERMANENT_WITH_TTL);
-        format!("A volatile policy would not protect them, because {with_ttl} of them have a TTL.")
-    } else if row.has_note(UNSEEN_KEYS) {
-        "Those that the file lacks may have a TTL, so a volatile policy is not known to be safe."
-            .to_owned()
-    } else {
-        "No volatile policy here has taken every write.".to_owned()
-    };
-
-    let mut directives = vec![
-        format!("maxmemory-policy {NO_EVICTION}"),
-        format!("maxmemory-policy-db {db} {policy}"),
-    ];
-    directives.extend(cache.directives().into_iter().skip(1));
-    let text = format!("To keep the {} keys, {how}. {why}", adjective(row));
-    advice.recommend(&format!("{policy} in database {db}"), text, directives);
-}
-
-/// The value of `maxmemory-policy`.
-fn policy_of(row: &Row) -> &str {
-    row.system.split(' ').next().unwrap_or_default()
-}
-
-/// The policy with the fewest misses among some.
-struct Choice<'a> {
-    row: &'a Row,
-    /// The policies that may miss as rarely.
-    rivals: Vec<&'a str>,
-}
-
-impl<'a> Choice<'a> {
-    fn among(rows: &[&'a Row]) -> Option<Self> {
-        let Some(ranking) = Ranking::by(rows.iter().copied(), MISSES) else {
-            return rows.first().map(|&row| Self {
-                row,
-                rivals: Vec::new(),
-            });
         };
-        let mut rivals = [Verdict::Within, Verdict::Undecided]
-            .map(|verdict| ranking.with_verdict(verdict))
-            .concat();
-        if rivals.len() > RIVALS_MAX {
-            rivals.splice(RIVALS_MAX.., ["others"]);
+
+        let mut advice = Advice::default();
+        let text = format!("{} {}", self.verdict(safe), guarantee(safe, is_recording));
+        self.recommend(&mut advice, safe, text);
+        // The built-in load stands for applications with and without permanent keys.
+        if !is_recording
+            && !first.has_note(NO_OTHER_KEYS)
+            && let Some(any) = self.choose(|row| !row.has_note(PROTECTS))
+        {
+            let text = format!(
+                "If any key may be lost, use {}: it misses {} of the reads.",
+                name_of(any),
+                misses(any)
+            );
+            self.recommend(&mut advice, any, text);
         }
-        Some(Self {
-            row: ranking.best,
-            rivals,
-        })
+        advice.conclusion.extend(self.too_short());
+        advice
     }
 
-    /// The end of a sentence, such as "allkeys-lru: it misses 12 % of the reads."
-    fn text(&self) -> String {
-        let misses = rounded(self.row.value_of(MISSES).unwrap_or(0.0));
-        let comparison = match self.rivals[..] {
-            [] => String::new(),
-            _ => format!(", about as many as {}", listed(&self.rivals, "and")),
+    /// The row to advise among those that are `suitable`. It is the present one, unless another is clearly better.
+    fn choose(&self, suitable: impl Fn(&Row) -> bool) -> Option<&'a Row> {
+        let mut rows = Vec::from_iter(
+            self.rows
+                .iter()
+                .filter(|row| takes_all_writes(row) && suitable(row)),
+        );
+        let present = rows.iter().copied().find(|row| is_present(row));
+
+        // Moving a cache is work. A volatile policy refuses writes once the application stores entries without a TTL.
+        let drawback = |row: &Row| {
+            let setup = setup_of(row);
+            (
+                setup.database.is_some() && !row.has_note(OWN_DATABASE),
+                !setup.has_scope(Scope::AllKeys),
+            )
         };
-        format!(
-            "{}: it misses {misses} % of the reads{comparison}.",
-            self.row.system
+        let least = rows.iter().map(|row| drawback(row)).min()?;
+        rows.retain(|row| drawback(row) == least);
+
+        if self.too_short().is_some() {
+            let lru = rows
+                .iter()
+                .find(|row| setup_of(row).policy.ends_with("-lru"));
+            return present.or(lru.or(rows.first()).copied());
+        }
+        let best = best_of(&rows)?;
+        Some(
+            present
+                .filter(|present| !is_ahead(best, present, MISSES))
+                .unwrap_or(best),
         )
     }
 
-    fn directives(&self) -> Vec<String> {
-        let mut lines = vec![format!("maxmemory-policy {}", policy_of(self.row))];
-        let is_parameter = |word: &&str| {
-            let name = word.split('=').next().unwrap_or_default();
-            sweep::is_of_policy(policy_of(self.row), name)
+    /// Says whether to change the setup to that of `row`, and what that brings.
+    fn verdict(&self, row: &Row) -> String {
+        let name = name_of(row);
+        let action = match setup_of(row).database {
+            _ if is_present(row) => format!("Keep {name}"),
+            Some(db) if !row.has_note(OWN_DATABASE) => {
+                format!("Move the cache entries to database {db}, and use {name}")
+            }
+            _ => format!("Use {name}"),
         };
-        let parameters = Vec::from_iter(self.row.system.split(' ').skip(1).filter(is_parameter));
-        lines.extend(
-            (!parameters.is_empty())
-                .then(|| format!("{} {}", sweep::DIRECTIVE, parameters.join(" "))),
-        );
-        lines
+        if self.too_short().is_some() {
+            return format!("{action}.");
+        }
+
+        let comparison = match self.rows.iter().find(|row| is_present(row)) {
+            _ if is_present(row) => ", and no safe setup saves more than 5 % of that".to_owned(),
+            Some(present) => format!(
+                ", against {} with the present {}",
+                misses(present),
+                name_of(present)
+            ),
+            None => String::new(),
+        };
+        format!(
+            "{action}: it misses {} of the reads{comparison}.",
+            misses(row)
+        )
     }
+}
+
+/// Says which keys the setup of `row` can evict, and why no simpler one will do.
+fn guarantee(row: &Row, is_recording: bool) -> String {
+    let setup = setup_of(row);
+    let Some(db) = setup.database else {
+        let text = match (setup.has_scope(Scope::Volatile), is_recording) {
+            _ if setup.policy == NO_EVICTION => "All data have fitted into the memory.",
+            (false, _) => {
+                "It can evict any key, so store nothing on this server that must be kept."
+            }
+            (true, true) => {
+                "It can evict any key with a TTL. In the recording, only evictable keys have one, so run this again before \
+                 you give a TTL to others."
+            }
+            (true, false) => {
+                "It keeps the permanent keys, but can evict any key with a TTL, also a session or a token."
+            }
+        };
+        return text.to_owned();
+    };
+
+    let reason = if row.has_note(OTHERS_WITH_TTL) {
+        " A volatile policy is not safe, because some of the other keys have a TTL too."
+    } else if row.has_note(UNSEEN_KEYS) {
+        " A volatile policy is not known to be safe, because the recording does not show all other keys. If there are none, \
+         say so with evictable='*'."
+    } else {
+        ""
+    };
+    format!("It can evict any key of database {db}, and no other.{reason}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::text_of;
     use super::*;
     use crate::record::row::row;
 
-    /// A policy, its misses, the noise of those, its refused writes, and its lost keys.
-    type Measured = (&'static str, f64, f64, f64, f64);
+    const DECLARED: &str = "workload=a evictable=b";
 
-    /// The rows of `allkeys-lru` and another policy, for an application with nine permanent keys.
-    fn rows(other: Measured) -> [Row; 2] {
-        [("allkeys-lru", 20.0, 0.0, 0.0, 9.0), other].map(
-            |(policy, misses, noise, refused, lost)| {
-                let mut row = row(
-                    "share=10",
-                    policy,
-                    MISSES,
-                    &[misses + noise, misses - noise].repeat(4),
-                );
-                row.detail(REFUSED, refused);
-                row.highest(LOST, lost);
-                row.detail(PERMANENT_KEYS, 9.0);
-                row.detail(MAXMEMORY, 1e6);
-                row.note("A trace.");
-                row
-            },
-        )
+    /// The settings of a setup, its misses, its refused writes, and its notes.
+    type Measured = (&'static str, f64, f64, &'static [&'static str]);
+
+    /// The screen on one line. `present` is the policy of the recorded server.
+    fn text_of(scenario: &str, present: Option<&str>, measured: &[Measured]) -> String {
+        let rows = measured.iter().map(|&(settings, misses, refused, notes)| {
+            let mut row = row(
+                scenario,
+                settings,
+                MISSES,
+                &[1.001 * misses, misses].repeat(4),
+            );
+            row.kind = Kind::Dovetail(String::new());
+            row.settings = format!("policy={settings}")
+                .split(' ')
+                .map(str::to_owned)
+                .collect();
+            row.detail(REFUSED, refused);
+            row.highest(LOST, (scenario != "workload=a").then_some(0.0));
+            row.detail(MAXMEMORY, 1e6);
+            ["A trace."]
+                .iter()
+                .chain(notes)
+                .for_each(|note| row.note(*note));
+            row
+        });
+        let directives = present
+            .into_iter()
+            .flat_map(|policy| [("maxmemory-policy", policy), (MAXMEMORY, "4000")]);
+        let section = Section {
+            rows: rows.collect(),
+            recorded_directives: directives
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+            ..Section::default()
+        };
+        let text = screen(&section).unwrap().text(&[], false);
+        Vec::from_iter(text.split_whitespace()).join(" ")
     }
 
     #[test]
-    fn policy_is_recommended_only_for_a_need_that_it_meets() {
+    fn only_a_setup_that_protects_the_other_keys_and_takes_all_writes_is_advised() {
+        let in_database =
+            "maxmemory auto maxmemory-policy noeviction maxmemory-policy-db 1 allkeys-lru";
         #[rustfmt::skip]
-        let cases = [
-            (("volatile-lru", 25.0, 0.0, 0.0, 0.0), "To keep the permanent keys, use volatile-lru: it misses 25 %"),
-            (("volatile-lru", 25.0, 0.0, 0.0, 0.0), "maxmemory-policy volatile-lru # For allkeys-lru instead: maxmemory-policy allkeys-lru"),
-            (("volatile-lru", 25.0, 0.0, 0.0, 1.0), "move the cache entries to database 1"),
-            (("volatile-lru", 10.0, 0.0, 5.0, 0.0), "maxmemory-policy noeviction maxmemory-policy-db 1 allkeys-lru"),
-            (("allkeys-lfu", 10.0, 0.0, 0.0, 0.0), "let allkeys-lfu evict only there"),
-            (("allkeys-lfu", 19.0, 4.0, 0.0, 9.0), "use allkeys-lfu: it misses 19 % of the reads, about as many as allkeys-lru"),
+        let cases: [(Measured, &str); 4] = [
+            (("volatile-lru", 25.0, 0.0, &[PROTECTS]), "Use volatile-lru: it misses 25.0 %"),
+            (("volatile-lru", 25.0, 0.0, &[PROTECTS]), "If any key may be lost, use allkeys-lru"),
+            (("volatile-lru", 10.0, 0.0, &[]), in_database),
+            (("volatile-lru", 10.0, 5.0, &[PROTECTS]), in_database),
         ];
-        for (other, part) in cases {
-            let text = text_of(screen, &rows(other));
+        for (volatile, part) in cases {
+            let rows = [
+                ("allkeys-lru", 20.0, 0.0, &[][..]),
+                ("allkeys-lru database=1", 21.0, 0.0, &[PROTECTS]),
+                volatile,
+            ];
+            let text = text_of("share=10", None, &rows);
             assert!(text.contains(part), "{text}");
         }
+
+        let rows: [Measured; 2] = [
+            ("noeviction", 30.0, 5.0, &[PROTECTS]),
+            ("volatile-lru", 9.0, 0.0, &[]),
+        ];
+        let text = text_of(DECLARED, None, &rows);
+        assert!(
+            text.starts_with("Use noeviction") && text.contains("noeviction (default)"),
+            "{text}"
+        );
+        assert!(text.contains("volatile-lru 9.0 % possible"), "{text}");
     }
 
     #[test]
-    fn volatile_policy_is_not_safe_for_keys_that_have_or_may_have_a_ttl() {
-        let changes: [fn(&mut Row); 2] = [
-            |row| row.detail(PERMANENT_WITH_TTL, 1.0),
-            |row| row.note(UNSEEN_KEYS),
+    fn present_setup_is_changed_only_for_a_clear_gain() {
+        #[rustfmt::skip]
+        let cases: [(f64, &[&str], &str); 3] = [
+            (19.5, &[PROTECTS], "Keep allkeys-lru: "),
+            (18.0, &[PROTECTS], "Use allkeys-sieve: it misses 18.0 % of the reads, against 20.0 % with the present allkeys-lru"),
+            (18.0, &[PROTECTS, TOO_SHORT], "Keep allkeys-lru. "),
         ];
-        for change in changes {
-            let mut rows = rows(("volatile-lru", 25.0, 0.0, 0.0, 0.0));
-            rows.iter_mut().for_each(change);
-            let text = text_of(screen, &rows);
+        for (misses, notes, start) in cases {
+            let rows = [
+                ("allkeys-lru", 20.0, 0.0, notes),
+                ("allkeys-sieve", misses, 0.0, notes),
+            ];
+            let text = text_of(DECLARED, Some("allkeys-lru"), &rows);
+            assert!(text.starts_with(start), "{text}");
             assert!(
-                text.starts_with("To keep the permanent keys, move the cache"),
+                text.contains("maxmemory 4000 ") && text.contains("allkeys-lru (present)"),
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn recording_gets_a_ranking_and_no_promise_until_the_user_names_the_evictable_keys() {
+        let rows: [Measured; 2] = [
+            ("allkeys-lru", 20.0, 0.0, &[]),
+            ("volatile-lru", 18.0, 0.0, &[]),
+        ];
+        let text = text_of("workload=a", None, &rows);
+        assert!(
+            text.contains("volatile-lru has the fewest misses"),
+            "{text}"
+        );
+        assert!(
+            !text.contains("maxmemory-policy") && !text.contains("keys lost"),
+            "{text}"
+        );
     }
 }

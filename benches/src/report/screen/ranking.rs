@@ -149,13 +149,4 @@ impl<'a> Ranking<'a> {
         let found = self.others.iter().find(|(row, _)| row.system == system);
         found.map(|(_, ratio)| *ratio)
     }
-
-    /// The other systems that have this `verdict`.
-    pub(super) fn with_verdict(&self, verdict: Verdict) -> Vec<&'a str> {
-        let found = self
-            .others
-            .iter()
-            .filter(|(_, ratio)| ratio.verdict() == verdict);
-        found.map(|(row, _)| row.system.as_str()).collect()
-    }
 }

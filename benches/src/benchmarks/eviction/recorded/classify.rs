@@ -1,13 +1,10 @@
-//! Decides which keys of a recording the application can recompute.
+//! Sorts the keys of a recording into cache entries and others: as the user says, or else by a guess that serves only to rank policies.
 //!
-//! Shape: first each key's own requests give [`Evidence`]. Then keys with similar names, a [`Family`], decide on those that
+//! Shape: first each key's own requests give [`Evidence`]. For the guess, each family then decides on those of its keys that
 //! have shown nothing, such as idle sessions.
 //! Invariant: a key that `record` has not copied is unknown, not absent.
 
-use std::collections::HashMap;
-
 use anyhow::{Result, bail};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Key, Recorded, Version, key_of};
 use crate::trace::Op;
@@ -33,28 +30,6 @@ pub(super) enum Evidence {
     Permanent,
 }
 
-/// The keys of a database whose names differ only in their IDs, such as `session:17` and `session:9f3a`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Family(u64);
-
-impl Family {
-    pub(super) fn of(db: u32, name: &[u8]) -> Self {
-        let mut pattern = Vec::new();
-        for word in name.split(|byte| b":./|".contains(byte)) {
-            let letters = word
-                .iter()
-                .take_while(|byte| !byte.is_ascii_digit())
-                .count();
-            // A word with a digit is an ID, unless it is a name with a number, as in `user17`.
-            if word[letters..].iter().all(u8::is_ascii_digit) {
-                pattern.extend_from_slice(&word[..letters]);
-            }
-            pattern.push(b':');
-        }
-        Self(xxh3_64_with_seed(&pattern, db.into()))
-    }
-}
-
 /// The keys of a family, by their own evidence.
 #[derive(Clone, Copy, Debug, Default)]
 struct Members {
@@ -64,9 +39,13 @@ struct Members {
 }
 
 impl Members {
+    const fn are_written_like_state(self) -> bool {
+        self.permanent * REFILLS_PER_IRREPLACEABLE_MAX > self.refilled
+    }
+
     /// What the family's keys are. `None` if it is too small to tell.
     fn evidence(self) -> Option<Evidence> {
-        if self.permanent * REFILLS_PER_IRREPLACEABLE_MAX > self.refilled {
+        if self.are_written_like_state() {
             Some(Evidence::Permanent)
         } else if self.refilled > 0 {
             Some(Evidence::Refilled)
@@ -85,6 +64,11 @@ impl Recorded {
             bail!(
                 "no verdict: the recording has no writes, so it does not show what the application can recompute"
             );
+        }
+
+        if self.keys.iter().any(|key| key.is_evictable) {
+            self.follow_user();
+            return Ok(());
         }
 
         self.settle_doubtful_refills()?;
@@ -180,15 +164,47 @@ impl Recorded {
         self.count(Evidence::Refilled).min(reused.count()) >= CACHE_KEYS_MIN
     }
 
-    fn decide_by_family(&mut self) {
-        let mut families: HashMap<Family, Members> = HashMap::new();
-        for key in &self.keys {
-            let members = families.entry(key.family).or_default();
+    /// For each family, the evidence of its keys that `counts` selects.
+    fn members(&self, counts: impl Fn(&Key) -> bool) -> Vec<Members> {
+        let mut families = vec![Members::default(); self.families.len()];
+        for key in self.keys.iter().filter(|key| counts(key)) {
+            let members = &mut families[key.family];
             members.all += 1;
-            members.refilled += usize::from(key.evidence == Evidence::Refilled);
+            members.refilled += usize::from(matches!(
+                key.evidence,
+                Evidence::Refilled | Evidence::PerhapsRefilled
+            ));
             members.permanent += usize::from(key.evidence == Evidence::Permanent);
         }
+        families
+    }
 
+    /// Makes the evictable keys the cache entries. Evidence to the contrary gives only a warning.
+    fn follow_user(&mut self) {
+        let evictable = self.members(|key| key.is_evictable);
+        for (family, members) in self.families.iter_mut().zip(evictable) {
+            family.looks_like_state = members.are_written_like_state();
+        }
+
+        let entries = self.keys.iter().filter(|key| key.is_evictable);
+        let versions = Vec::from_iter(entries.filter_map(|key| key.first_write.or(key.copy)));
+        let mut examples = versions.into_iter().cycle();
+        let has_all_keys = self.left_out == Some(0);
+        for key in &mut self.keys {
+            // An entry that is only read may be a popular one that was not copied.
+            if key.is_evictable && !has_all_keys && key.copy.or(key.first_write).is_none() {
+                key.first_write = examples.next();
+            }
+            key.evidence = match key.copy.or(key.first_write) {
+                Some(_) if key.is_evictable => Evidence::Refilled,
+                None if key.is_evictable || key.bytes == 0 => Evidence::NeverWritten,
+                _ => Evidence::Permanent,
+            };
+        }
+    }
+
+    fn decide_by_family(&mut self) {
+        let families = self.members(|_| true);
         let refilled = self
             .keys
             .iter()
@@ -205,7 +221,7 @@ impl Recorded {
         let has_all_keys = self.left_out == Some(0);
         let mut examples = refills.iter().copied().cycle();
         for key in &mut self.keys {
-            let of_family = families[&key.family].evidence();
+            let of_family = families[key.family].evidence();
             key.evidence = match (key.evidence, key.copy) {
                 (Evidence::Permanent, _) => Evidence::Permanent,
                 (Evidence::NeverWritten, Some(copy)) => {
@@ -224,29 +240,5 @@ impl Recorded {
                 (own, _) => of_family.unwrap_or(own),
             };
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_that_differ_only_in_their_ids_are_one_family() {
-        let family = |name: &str| Family::of(0, name.as_bytes());
-        for (one, same, other) in [
-            ("session:17", "session:9f3a", "page:17"),
-            ("user17", "user4", "page17"),
-            ("user:17:cart", "user:4:cart", "user:17:profile"),
-            (
-                ":1:sessions.cachek2x",
-                ":1:sessions.cache7ab",
-                ":1:views.page.k2x",
-            ),
-        ] {
-            assert_eq!(family(one), family(same), "{same}");
-            assert_ne!(family(one), family(other), "{other}");
-        }
-        assert_ne!(Family::of(1, b"a"), family("a"));
     }
 }

@@ -5,22 +5,28 @@
 //! cache entry or a permanent key, and is deleted at the place in the recording where it has expired.
 
 mod classify;
+mod families;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{BufRead, BufReader};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_base::DbIndex;
+use dovetail_base::glob::{self, CaseFold};
 use dovetail_engine::command::options::is;
 use dovetail_engine::core::{KeyAccess, KeyUse};
+use xxhash_rust::xxh3::xxh3_64;
 
-use self::classify::{Evidence, Family};
-use super::application::{Action, Application, CacheDatabase, Object, Step};
+use self::classify::Evidence;
+pub(crate) use self::families::Family;
+use super::application::{Action, Application, CacheDatabase, Object, OtherKeys, Step};
+use super::{EVICTABLE, TOO_SHORT};
 use crate::benchmarks::replay::WORKLOAD;
-use crate::load::recorded::{Mark, RECORDER, TRUNCATED, Totals};
+use crate::load::recorded::{LargeKey, Mark, RECORDER, RecordedServer, TRUNCATED, Totals};
 use crate::parameters::Scenario;
 use crate::report::thousands;
 use crate::trace::Op;
@@ -31,8 +37,11 @@ const REQUESTS: usize = 60_000;
 const BYTES_PER_REQUEST: u64 = 2000;
 /// Smaller data is scaled up, or the server's buffers would decide what fits.
 const WORKING_SET_MIN: u64 = 8_000_000;
-/// With fewer lookups than this for each cache entry, most of a cache's content is still that of the start.
-const LOOKUPS_PER_ENTRY_MIN: usize = 1;
+/// With fewer lookups than this, in all or for each cache entry, the policies have not yet learned which keys are popular.
+const LOOKUPS_MIN: usize = 10_000;
+const LOOKUPS_PER_ENTRY_MIN: usize = 3;
+/// The size in the replay of a key that was too large to copy.
+const STAND_IN_BYTES: u32 = 64 << 10;
 
 /// A value of a key. The times are Unix times in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -63,12 +72,18 @@ impl Version {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Key {
     /// The hash of its name.
     id: u64,
     db: u32,
-    family: Family,
+    name: Vec<u8>,
+    /// An index of the families.
+    family: usize,
+    is_evictable: bool,
+    /// Its largest size in the whole recording; 0 if it has never existed.
+    bytes: u32,
+    has_had_ttl: bool,
     evidence: Evidence,
     is_reused: bool,
     /// Its value when the measured part begins.
@@ -81,9 +96,26 @@ impl Key {
         Self {
             id: mention.id,
             db: mention.db,
-            family: Family::of(mention.db, &mention.name),
+            name: mention.name.clone(),
             ..Self::default()
         }
+    }
+
+    fn of_large(large: &LargeKey, micros: u64) -> Self {
+        Self {
+            id: KeyAccess::id_of(DbIndex(large.db), xxh3_64(&large.name)),
+            db: large.db,
+            name: large.name.clone(),
+            bytes: large.bytes,
+            has_had_ttl: large.ttl_ms > 0,
+            copy: Some(Version::new(STAND_IN_BYTES, micros, large.ttl_ms)),
+            ..Self::default()
+        }
+    }
+
+    fn note_write(&mut self, bytes: u32, ttl_ms: u32) {
+        self.bytes = self.bytes.max(bytes);
+        self.has_had_ttl |= ttl_ms > 0;
     }
 }
 
@@ -91,9 +123,13 @@ impl Key {
 struct Recorded {
     /// Their IDs are replaced by the indexes of `keys`.
     requests: Vec<Observed>,
-    /// The keys in the order of their first use, and then the idle ones.
+    /// Whether the file has further requests.
+    is_cut: bool,
+    /// The keys of the whole file in the order of their first use, and then the idle ones.
     keys: Vec<Key>,
-    /// How many keys were not copied. `None` unless `record` has written the file.
+    families: Vec<Family>,
+    server: RecordedServer,
+    /// How many of the initial keys are unknown. `None` unless `record` has written the file.
     left_out: Option<u64>,
     totals: Option<Totals>,
 }
@@ -103,25 +139,9 @@ pub(super) fn application(scenario: &Scenario) -> Result<Application> {
     let limit = scenario
         .given("gets")
         .map_or(REQUESTS, |_| scenario.usize_of("gets"));
-    let read = || derive(BufReader::new(File::open(path)?), limit, totals_of(path)?);
+    let evictable = Vec::from_iter(scenario.text_of(EVICTABLE.name).split_terminator(','));
+    let read = || derive(BufReader::new(File::open(path)?), limit, &evictable);
     read().context(path.to_owned())
-}
-
-/// The end mark of a file, if it has one.
-fn totals_of(path: &str) -> Result<Option<Totals>> {
-    const TAIL_BYTES: u64 = 256;
-    let mut file = File::open(path)?;
-    let mut tail = Vec::new();
-    file.seek(SeekFrom::Start(
-        file.metadata()?.len().saturating_sub(TAIL_BYTES),
-    ))?;
-    file.read_to_end(&mut tail)?;
-
-    let last = tail.rsplit(|&byte| byte == b'\n').find_map(Line::parse);
-    Ok(match last.as_ref().and_then(mark_in) {
-        Some(Mark::End(totals)) => Some(totals),
-        _ => None,
-    })
 }
 
 fn mark_in(line: &Line) -> Option<Mark> {
@@ -129,14 +149,20 @@ fn mark_in(line: &Line) -> Option<Mark> {
     serde_json::from_slice(line.args.last().filter(|_| is_mark)?).ok()
 }
 
-fn derive(reader: impl BufRead, limit: usize, totals: Option<Totals>) -> Result<Application> {
+/// `evictable` has the patterns of the keys that may be lost. It is empty if the user has not said so.
+fn derive(reader: impl BufRead, limit: usize, evictable: &[&str]) -> Result<Application> {
     let budget = BYTES_PER_REQUEST * limit as u64;
     let mut recorded = Recorded::read(reader, limit, budget)?;
-    recorded.totals = totals;
     ensure!(
         !recorded.requests.is_empty(),
         "no verdict: it has no command that uses a key"
     );
+    ensure!(
+        !recorded.server.is_replica,
+        "no verdict: the recorded server is a replica, which neither evicts nor sees the reads of its primary. Record the primary"
+    );
+    recorded.mark_evictable(evictable)?;
+    recorded.form_families();
     recorded.classify()?;
 
     // The file does not tell which of its initial keys were popular, so half of the traffic only teaches that to the policy.
@@ -148,12 +174,21 @@ fn derive(reader: impl BufRead, limit: usize, totals: Option<Totals>) -> Result<
     let mut application = Application {
         steps,
         warm_up,
-        cache_database: recorded.cache_database(),
-        has_unseen_keys: recorded.left_out != Some(0),
-        description: String::new(),
+        ..Application::default()
     };
+    if !evictable.is_empty() {
+        ensure!(
+            application.is_cache(),
+            "no verdict: the application never reads the evictable keys, so they are no cache"
+        );
+        application.other_keys = Some(recorded.other_keys(evictable));
+        application.cache_database = recorded.cache_database();
+    }
     let factor = scale_up(&mut application, budget);
-    application.description = recorded.description(&application.steps, factor);
+    application.description = recorded.description(factor);
+    application.too_short = recorded.too_short(&application, limit);
+    application.families = recorded.families;
+    application.directives = recorded.server.directives;
     Ok(application)
 }
 
@@ -213,7 +248,7 @@ fn bytes_saved_by_dump(line: &Line) -> Option<u32> {
 }
 
 impl Recorded {
-    /// Reads the initial keys, and then the first `limit` uses of keys, or as many as have `budget` bytes.
+    /// Reads all keys, and the first `limit` uses of keys, or as many as have `budget` bytes.
     fn read(reader: impl BufRead, limit: usize, budget: u64) -> Result<Self> {
         let mut recorded = Self::default();
         let mut lines = Lines::new(reader);
@@ -223,16 +258,21 @@ impl Recorded {
         let (mut uses, mut bytes) = (0, 0);
         let mut is_copying = false;
 
-        while uses < limit
-            && bytes < budget
-            && let Some(line) = lines.read()?
-        {
+        while let Some(line) = lines.read()? {
             match mark_in(&line) {
                 Some(Mark::Copy) => is_copying = true,
                 Some(Mark::Start(server)) => {
-                    (is_copying, recorded.left_out) = (false, Some(server.left_out))
+                    let micros = u64::try_from(line.time.as_micros())?;
+                    let large = server
+                        .large_keys
+                        .iter()
+                        .map(|key| Key::of_large(key, micros));
+                    idle.extend(large.map(|key| (key.id, key)));
+                    (is_copying, recorded.left_out) = (false, Some(server.unseen_keys()));
+                    recorded.server = server;
                 }
-                Some(Mark::End(_)) | None => {}
+                Some(Mark::End(totals)) => recorded.totals = Some(totals),
+                None => {}
             }
 
             // Some caches keep each entry in a hash. Other partial writes build on the old value.
@@ -250,18 +290,25 @@ impl Recorded {
                     keys.push(idle.remove(&access.id).unwrap_or_else(|| Key::of(&mention)));
                     keys.len() - 1
                 });
+                if mention.kind != KeyUse::Read {
+                    keys[index].note_write(access.bytes, access.ttl_ms);
+                }
                 if matches!(mention.kind, KeyUse::Write | KeyUse::Remove)
                     && !mention.is_whole
                     && !fills_hash
                 {
                     keys[index].evidence = Evidence::Permanent;
                 }
+
+                recorded.is_cut = uses >= limit || bytes >= budget;
                 uses += 1;
                 bytes += u64::from(access.bytes);
-                recorded.requests.extend(fills.push(KeyAccess {
-                    id: index as u64,
-                    ..access
-                }));
+                if !recorded.is_cut {
+                    let id = index as u64;
+                    recorded
+                        .requests
+                        .extend(fills.push(KeyAccess { id, ..access }));
+                }
             }
         }
         ensure!(
@@ -275,15 +322,112 @@ impl Recorded {
         Ok(recorded)
     }
 
-    /// The caption for the `steps`, whose values are `factor` times larger than recorded.
-    fn description(&self, steps: &[Step], factor: u32) -> String {
+    fn mark_evictable(&mut self, patterns: &[&str]) -> Result<()> {
+        for pattern in patterns {
+            let mut has_matched = false;
+            for key in &mut self.keys {
+                if glob::matches(pattern.as_bytes(), &key.name, CaseFold::Sensitive) {
+                    (key.is_evictable, has_matched) = (true, true);
+                }
+            }
+            ensure!(
+                has_matched,
+                "no key matches a pattern of `evictable`. Run the command without it to see the families of keys"
+            );
+        }
+        Ok(())
+    }
+
+    fn form_families(&mut self) {
+        let patterns = families::patterns_of(self.keys.iter().map(|key| &key.name[..]));
+        let mut indexes = HashMap::new();
+        for (key, pattern) in self.keys.iter_mut().zip(patterns) {
+            key.family = *indexes
+                .entry((key.db, pattern))
+                .or_insert_with_key(|(db, pattern)| {
+                    self.families.push(Family {
+                        db: *db,
+                        pattern: pattern.clone(),
+                        ..Family::default()
+                    });
+                    self.families.len() - 1
+                });
+
+            let family = &mut self.families[key.family];
+            family.names += 1;
+            family.evictable += usize::from(key.is_evictable);
+            family.keys += usize::from(key.bytes > 0);
+            family.bytes += u64::from(key.bytes);
+            family.with_ttl += usize::from(key.has_had_ttl);
+        }
+    }
+
+    /// The databases of the keys that must not be evicted, once for each key or absent family.
+    fn databases_of_others(&self) -> impl Iterator<Item = u32> {
+        let keys = self
+            .keys
+            .iter()
+            .filter(|key| !key.is_evictable && key.bytes > 0);
+        let absent = self.absent_families().map(|family| family.db);
+        keys.map(|key| key.db).chain(absent)
+    }
+
+    /// Nothing shows whether their keys will have a TTL.
+    fn absent_families(&self) -> impl Iterator<Item = &Family> {
+        let families = self.families.iter();
+        families.filter(|family| family.is_absent() && family.evictable < family.names)
+    }
+
+    fn other_keys(&self, evictable: &[&str]) -> OtherKeys {
+        let has_all_keys = self.left_out == Some(0) && !self.server.is_shard;
+        if evictable.contains(&"*") {
+            OtherKeys::None
+        } else if self
+            .keys
+            .iter()
+            .any(|key| !key.is_evictable && key.has_had_ttl)
+        {
+            OtherKeys::WithTtl
+        } else if !has_all_keys || self.absent_families().next().is_some() {
+            OtherKeys::Unseen
+        } else if self.databases_of_others().next().is_some() {
+            OtherKeys::WithoutTtl
+        } else {
+            OtherKeys::None
+        }
+    }
+
+    /// The database that the evictable keys have for themselves, or else an unused one. Clients of a cluster cannot choose one.
+    fn cache_database(&self) -> Option<CacheDatabase> {
+        if self.server.is_shard {
+            return None;
+        }
+        let entries = self.keys.iter().filter(|key| key.is_evictable);
+        let of_entries = BTreeSet::from_iter(entries.map(|key| key.db));
+        let of_others = BTreeSet::from_iter(self.databases_of_others());
+        // If the application has only one database, the keys that the file lacks are there too.
+        let is_separated = self.left_out == Some(0) || !of_others.is_empty();
+        match Vec::from_iter(of_entries.iter().copied())[..] {
+            [own] if is_separated && !of_others.contains(&own) => Some(CacheDatabase::Own(own)),
+            _ => {
+                let is_used = |db: &u32| {
+                    of_entries.contains(db)
+                        || of_others.contains(db)
+                        || self.server.databases.contains(db)
+                };
+                (1..u32::MAX)
+                    .find(|db| !is_used(db))
+                    .map(CacheDatabase::Unused)
+            }
+        }
+    }
+
+    /// The caption of a replay whose values are `factor` times larger than recorded.
+    fn description(&self, factor: u32) -> String {
         let ends = self.requests.first().zip(self.requests.last());
-        let entries = self.count(Evidence::Refilled);
         let mut text = format!(
-            "Replayed {:.0} s of the recording, with {} cache entries and {} irreplaceable keys. Strings stand in for the values",
+            "Replayed {:.0} s of the recording. Strings stand in for the values",
             ends.map_or(0, |(first, last)| last.micros.saturating_sub(first.micros)) as f64 / 1e6,
-            thousands(&entries.to_string()),
-            thousands(&self.count(Evidence::Permanent).to_string())
         );
         if factor > 1 {
             text += &format!(", made {factor} times larger because there is too little data");
@@ -292,26 +436,44 @@ impl Recorded {
 
         match self.left_out {
             Some(0) => {}
-            Some(keys) => {
-                text += &format!(
-                    " The file lacks {keys} of the initial keys, which may be irreplaceable too."
-                )
-            }
-            None => text += " The file lacks the initial keys, which may be irreplaceable too.",
+            Some(keys) => text += &format!(" The file lacks {keys} of the initial keys."),
+            None => text += " The file lacks the initial keys.",
         }
+        text.extend(self.server.blind_spots().flat_map(|spot| [" ", spot]));
+        if self.totals.is_none() && self.left_out.is_some() {
+            text += TRUNCATED;
+        }
+        text
+    }
+
+    /// What to do if the replay, which has at most `limit` requests, cannot rank the policies.
+    fn too_short(&self, application: &Application, limit: usize) -> Option<String> {
+        let steps = application.steps.iter();
         let lookups = steps
-            .iter()
-            .filter(|step| matches!(step.action, Action::Lookup(_)));
-        if lookups.count() < LOOKUPS_PER_ENTRY_MIN * entries {
-            text += " The recording is too short to warm such a cache up, so the real misses would be lower.";
+            .filter(|step| matches!(step.action, Action::Lookup(_)))
+            .count();
+        let for_entries = LOOKUPS_PER_ENTRY_MIN * application.entries().len();
+        // Large values end a replay early, and the cache then holds only few of them.
+        let needed = if self.is_cut {
+            for_entries
+        } else {
+            for_entries.max(LOOKUPS_MIN)
+        };
+        if lookups == 0 || lookups >= needed {
+            return None;
         }
-        match self.totals {
-            None if self.left_out.is_some() => text + TRUNCATED,
-            Some(Totals { evicted: 1.., .. }) => {
-                text + " The recorded server was evicting, so updated sessions can look like cache entries."
-            }
-            _ => text,
-        }
+
+        // A longer replay also has more entries.
+        let factor = (2 * needed).div_ceil(lookups);
+        let remedy = if self.is_cut {
+            format!("Replay more of the file with gets={}", factor * limit)
+        } else {
+            format!("Record {factor} times as long")
+        };
+        let [lookups, needed] = [lookups, needed].map(|count| thousands(&count.to_string()));
+        Some(format!(
+            "{TOO_SHORT}: it has {lookups} reads of the cache, and needs at least {needed}. {remedy}."
+        ))
     }
 
     fn count(&self, evidence: Evidence) -> usize {
@@ -319,26 +481,6 @@ impl Recorded {
             .iter()
             .filter(|key| key.evidence == evidence)
             .count()
-    }
-
-    /// The database that the cache entries have for themselves, or else an unused one.
-    fn cache_database(&self) -> CacheDatabase {
-        let databases = |evidence| {
-            let keys = self.keys.iter().filter(|key| key.evidence == evidence);
-            BTreeSet::from_iter(keys.map(|key| key.db))
-        };
-        let (of_entries, of_others) = (
-            databases(Evidence::Refilled),
-            databases(Evidence::Permanent),
-        );
-        let has_all_keys = self.left_out == Some(0);
-        match Vec::from_iter(of_entries.iter().copied())[..] {
-            [own] if has_all_keys && !of_others.contains(&own) => CacheDatabase::Own(own),
-            _ => {
-                let is_unused = |db: &u32| !of_entries.contains(db) && !of_others.contains(db);
-                CacheDatabase::Unused((1..u32::MAX).find(is_unused).unwrap_or(1))
-            }
-        }
     }
 
     fn object_of(&self, version: Version) -> Object {
@@ -397,6 +539,7 @@ impl Recorded {
                     &[Action::Check, Action::Store(object)]
                 }
                 (Evidence::Refilled, Op::Get) if request.bytes > 0 => &[Action::Lookup(object)],
+                (Evidence::Refilled, Op::Set) => &[Action::Refill(object)],
                 _ => &[Action::Read],
             };
             steps.extend(actions.iter().map(|action| action.on(key)));
@@ -424,4 +567,5 @@ fn note_initial_value(
     let bytes = access.bytes.saturating_add(hidden.unwrap_or(0));
     let key = keys.entry(access.id).or_insert_with(|| Key::of(mention));
     key.copy = Some(Version::new(bytes, access.micros, access.ttl_ms));
+    key.note_write(bytes, access.ttl_ms);
 }

@@ -33,12 +33,15 @@ fn file(left_out: u32, entries: usize, commands: &str) -> String {
     text
 }
 
+/// Adds an end mark with the server's count of `misses`.
 fn derived(text: &str, misses: Option<u64>) -> Result<Application> {
     let totals = Totals {
         misses,
         ..Totals::default()
     };
-    derive(text.as_bytes(), REQUESTS, Some(totals))
+    let mark = serde_json::to_string(&Mark::End(totals))?;
+    let text = format!("{text}9999.000000 [0 recorder] \"ECHO\" {mark:?}\n");
+    derive(text.as_bytes(), REQUESTS, &[])
 }
 
 /// The actions on the key with this number.
@@ -84,7 +87,59 @@ fn idle_keys_stay_and_are_like_the_used_keys_of_their_family() {
 
     let keys = application.working_set();
     assert_eq!((keys.permanent.len(), keys.entries.len()), (2000, 2020));
-    assert_eq!(application.cache_database, CacheDatabase::Unused(1));
+}
+
+#[test]
+fn user_decides_which_keys_are_entries_and_all_others_are_protected() {
+    let checks = Vec::from_iter((0..20).map(|token| format!("GET revoked:{token}"))).join(",");
+    #[rustfmt::skip]
+    let cases = [
+        (0, "GET revoked:1,SET revoked:1 v EX 3600", "page:*", OtherKeys::WithTtl, "Check Store"),
+        (0, "SET revoked:1 v;EXPIRE revoked:1 99999", "page:*", OtherKeys::WithTtl, "Check Store Check Store"),
+        (0, &checks, "page:*", OtherKeys::Unseen, "Read"),
+        (0, "LPUSH orders 1", "page:*", OtherKeys::WithoutTtl, "Check Store"),
+        (0, "SET home v;GET home", "page:*,home", OtherKeys::None, "Refill Lookup"),
+        (9, "LPUSH orders 1", "page:*", OtherKeys::Unseen, "Check Store"),
+        (9, "SET home v", "*", OtherKeys::None, "Refill"),
+    ];
+    for (left_out, commands, evictable, other_keys, expected) in cases {
+        let evictable = Vec::from_iter(evictable.split(','));
+        let application = derive(
+            file(left_out, 20, commands).as_bytes(),
+            REQUESTS,
+            &evictable,
+        )
+        .unwrap();
+        assert_eq!(application.other_keys, Some(other_keys), "{commands}");
+        assert_eq!(actions(&application, 0), expected, "{commands}");
+    }
+
+    let text = file(0, 20, "PING");
+    assert_eq!(derived(&text, None).unwrap().other_keys, None);
+    assert!(derive(text.as_bytes(), REQUESTS, &["page:*", "pgae:*"]).is_err());
+}
+
+#[test]
+fn keys_beyond_the_replayed_part_and_large_keys_are_protected_too() {
+    let late = file(0, 20, "PING") + "900.000000 [0 a] \"SETEX\" \"token\" \"60\" \"v\"\n";
+    let large = r#"1,\"large_keys\":[{\"db\":0,\"name\":[98],\"bytes\":99000000,\"ttl_ms\":5}]}"#;
+    for text in [late, file(7, 20, "PING").replacen("7}", large, 1)] {
+        let application = derive(text.as_bytes(), 50, &["page:*"]).unwrap();
+        assert_eq!(application.other_keys, Some(OtherKeys::WithTtl));
+        assert_eq!(application.cache_database, Some(CacheDatabase::Unused(1)));
+        assert_eq!(application.families.len(), 2);
+    }
+}
+
+#[test]
+fn policies_are_ranked_only_after_enough_reads() {
+    let too_short = |passes: usize| {
+        let pass = Vec::from_iter((0..100).map(|key| format!("GET page:{key}"))).join(",");
+        let text = file(0, 100, "PING") + &file(0, 0, &vec![pass; passes].join(","));
+        derive(text.as_bytes(), REQUESTS, &["*"]).unwrap().too_short
+    };
+    assert!(too_short(46).unwrap().contains("times as long"));
+    assert_eq!(too_short(120), None);
 }
 
 #[test]
@@ -115,7 +170,7 @@ fn compressed_copy_has_the_size_of_its_string() {
 #[test]
 fn caption_reports_a_missing_end_mark_and_missing_keys() {
     let text = file(7, 0, "SET job 1");
-    let caption = derive(text.as_bytes(), REQUESTS, None).unwrap().description;
+    let caption = derive(text.as_bytes(), REQUESTS, &[]).unwrap().description;
     assert!(
         caption.contains(TRUNCATED) && caption.contains("lacks 7"),
         "{caption}"
