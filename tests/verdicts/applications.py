@@ -1,4 +1,4 @@
-"""Django, Celery and a rate limiter, for compare.py. The arguments are the name, the port and the database of a cache.
+"""Django, Celery, a rate limiter, an API and a game, for compare.py. The arguments are the name, the port and the database of a cache.
 
 An application prints a line when it is ready. For each line `COUNT SECONDS` that it reads, it serves that many users, spread over
 that time, and prints what has happened as JSON. If it cannot keep up, it stops when the time is over. 0 seconds mean full speed.
@@ -6,6 +6,7 @@ that time, and prints what has happened as JSON. If it cannot keep up, it stops 
 Their data stop growing within two seconds, so that a recording and a later run have the same amount.
 """
 
+import hashlib
 import itertools
 import json
 import random
@@ -127,6 +128,66 @@ class Limiter:
         self.limiter.hit(self.limit, "api", str(CHANCE.randrange(2000)))
 
 
+class Api:
+    """Each call checks that its token is not revoked, and reads a cached page. A logout looks like the refill of a cache."""
+
+    PAGES, LOGGED_OUT, HOUR = 2000, 500, 3600
+
+    def __init__(self):
+        from redis import Redis
+
+        self.state, self.cache = Redis.from_url(f"{URL}/0"), Redis.from_url(f"{URL}/{CACHE_DATABASE}")
+        self.counts = {"lookups": 0, "misses": 0}
+        self.tokens = itertools.count()
+        self.revoked = []
+        for _ in range(self.LOGGED_OUT):
+            self.log_out()
+        for _ in range(3 * self.PAGES):
+            self.serve()
+
+    def log_out(self):
+        key = f"revoked:{next(self.tokens)}"
+        if self.state.get(key) is None:
+            self.state.set(key, "", ex=self.HOUR)
+            self.revoked.append(key)
+
+    def serve(self):
+        self.state.get(f"revoked:{10**6 + CHANCE.randrange(50)}")
+        page = f"page:{int(self.PAGES * CHANCE.random() ** 3)}"
+        self.counts["lookups"] += 1
+        if self.cache.get(page) is None:
+            self.counts["misses"] += 1
+            self.cache.set(page, random.randbytes(5000), ex=self.HOUR)
+        if CHANCE.random() < 0.005:
+            self.state.lpush("orders", "order")
+            self.log_out()
+
+    report = Shop.report
+
+    def lost(self):
+        return len(self.revoked) - self.state.exists(*self.revoked)
+
+
+class Game:
+    """One leaderboard, which is too large for `record` to copy, beside the small keys of the players who are online."""
+
+    PLAYERS, ONLINE, BATCH = 800_000, 500, 20_000
+    FILL = "for player = ARGV[1], ARGV[2] do redis.call('ZADD', KEYS[1], player % 9973, redis.sha1hex(player)) end"
+
+    def __init__(self):
+        from redis import Redis
+
+        self.redis = Redis.from_url(URL)
+        for first in range(0, self.PLAYERS, self.BATCH):
+            self.redis.eval(self.FILL, 1, "leaderboard", first, first + self.BATCH - 1)
+        self.redis.mset({f"name:{player}": "player" for player in range(self.ONLINE)})
+
+    def serve(self):
+        player = CHANCE.randrange(self.ONLINE)
+        self.redis.get(f"name:{player}")
+        self.redis.zincrby("leaderboard", 1, hashlib.sha1(b"%d" % player).hexdigest())
+
+
 def serve(application, count, seconds):
     begin, busy, served = time.monotonic(), 0, 0
     while served < count and not 0 < seconds < time.monotonic() - begin:
@@ -139,7 +200,7 @@ def serve(application, count, seconds):
 
 
 def main():
-    application = {"django": Shop, "celery": Tasks, "celery-worker": Tasks, "limiter": Limiter}[NAME]()
+    application = {"django": Shop, "celery": Tasks, "celery-worker": Tasks, "limiter": Limiter, "tokens": Api, "leaderboard": Game}[NAME]()
     print("{}", flush=True)
     for line in sys.stdin:
         words = line.split()

@@ -21,6 +21,8 @@ RECORDED_SECONDS = 15
 # Between snapshots. The default of a minute would make each real run take minutes.
 PERIOD_SECONDS = 6
 DELAY_MS = 2
+# What the owner of each cache knows: the keys that may be lost.
+EVICTABLE = {"django": ":1:fragment:*", "tokens": "page:*"}
 ROUNDS = 5
 # A shown figure must be within this factor of the real one.
 ERROR_MAX = 1.5
@@ -64,15 +66,15 @@ class Comparison:
     def __init__(self, args, name, folder, tally):
         self.args, self.name, self.folder, self.tally = args, name, folder, tally
 
-    def record(self, reconnects_subscribers=False):
+    def record(self, reconnects_subscribers=False, seconds=RECORDED_SECONDS):
         (self.folder / "app.txt").unlink(missing_ok=True)
         with contextlib.ExitStack() as stack:
             server = Server(stack, self.args.recorded or self.args.server, [])
             application = Application(stack, self.name, server)
-            application.begin(RECORDED_SECONDS + 60)
+            application.begin(seconds + 60)
             time.sleep(2)
 
-            command = [self.args.bench, "record", f"redis://127.0.0.1:{server.port}", "app.txt", f"--minutes={RECORDED_SECONDS / 60}"]
+            command = [self.args.bench, "record", f"redis://127.0.0.1:{server.port}", "app.txt", f"--minutes={seconds / 60}"]
             with subprocess.Popen(command, cwd=self.folder, stdout=subprocess.PIPE, text=True) as recorder:
                 for line in recorder.stdout:
                     if reconnects_subscribers and line.startswith("Recording"):
@@ -148,6 +150,8 @@ class Comparison:
         columns = [("write latency", "write ms", 1e3), ("CPU time", "% of a core", 1), ("disk writes", "MB/min", 1)]
         for row, figures in real.items():
             for column, label, factor in columns:
+                if row == "rdb" and screen.table[row][column] == "-" and "no verdict on snapshots" in screen.text:
+                    continue
                 self.check_figure(f"{row}, {column}", screen.figure(row, column), [factor * value for value in figures[label]])
 
         # A backend that may lose more must be cheaper in what the screen has named.
@@ -182,37 +186,47 @@ class Comparison:
         if not screen.has_verdict:
             return False
 
-        if self.name == "django":
-            self.check_cache(screen)
-            return True
+        # Nobody has said that any key may be lost.
         with contextlib.ExitStack() as stack:
-            server = self.server(stack, screen.directives)
+            server = self.server(stack, [line for line in screen.directives if line.startswith("maxmemory")])
             Application(stack, self.name, server).ask("100 0")
             server.ask("CONFIG SET maxmemory 1")
             server.ask("SET one more")
             self.check_choice("keys that a full server evicts with the advice", [server.info("evicted_keys")], [0])
-        return True
+        if self.name not in EVICTABLE:
+            return True
+
+        parameters = [f"evictable={EVICTABLE[self.name]}"]
+        if "too short" in screen.text:
+            self.record(seconds=8 * RECORDED_SECONDS)
+            parameters.append("gets=200k")
+        screen = self.ask("eviction", *parameters)
+        self.check_cache(screen)
+        return "too short" not in screen.text
 
     def check_cache(self, screen):
-        def run(lines, cache_database=0):
+        def run(lines):
+            """The misses and the lost keys with the memory of the table. The cache moves to the database that has a policy."""
+            databases = [line.split()[1] for line in lines if line.startswith("maxmemory-policy-db")]
             with contextlib.ExitStack() as stack:
-                server = self.server(stack, [f"maxmemory {screen.metric('maxmemory'):.0f}", *lines])
-                application = Application(stack, self.name, server, cache_database)
-                _, *rounds = [application.ask("400 0") for _ in range(ROUNDS + 1)]
+                server = self.server(stack, [*lines, f"maxmemory {screen.metric('maxmemory'):.0f}"])
+                application = Application(stack, self.name, server, *databases)
+                _, *rounds = [application.ask(f"{4 * application.rate} 0") for _ in range(ROUNDS + 1)]
                 return [100 * one["misses"] / one["lookups"] for one in rounds], application.ask("lost")["lost"]
 
-        moved = re.search(r"move the cache entries to database (\d+)", screen.text)
-        _, lost = run(screen.directives, moved[1] if moved else 0)
-        self.check_choice("sessions lost with the advice", [lost], [0])
+        def lines_of(row):
+            policy, _, database = row.partition(" in database ")
+            return ["maxmemory-policy noeviction", f"maxmemory-policy-db {database} {policy}"] if database else [f"maxmemory-policy {policy}"]
 
-        best = screen.choices[-1]
-        writable = [row for row in screen.table if row != best and not screen.figure(row, "refused writes")]
-        rival = min(writable, key=lambda row: screen.figure(row, "cache misses"))
-        real = {best: run(screen.directives_of(best)), rival: run([f"maxmemory-policy {rival}"])}
+        safe = [row for row, cells in screen.table.items() if cells["other keys lost"] == cells["refused writes"] == "none"]
+        [best] = [row for row in safe if lines_of(row) == screen.directives[1:]]
+        rival = min(set(safe) - {best}, key=lambda row: screen.figure(row, "cache misses"))
+        real = {best: run(screen.directives), **{row: run(lines_of(row)) for row in [rival, "allkeys-lru"]}}
+        self.check_choice("sessions or revoked tokens lost with the advice", [real[best][1]], [0])
         self.check_choice(f"misses of {best} and {rival}", real[best][0], real[rival][0])
         for row, (misses, lost) in real.items():
             self.check_figure(f"{row}, cache misses", screen.figure(row, "cache misses"), misses)
-            self.check_figure(f"{row}, keys lost", screen.figure(row, "irreplaceable keys lost"), [lost])
+            self.check_figure(f"{row}, keys lost", screen.figure(row, "other keys lost"), [lost])
 
 
 class Tally:

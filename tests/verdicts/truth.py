@@ -25,11 +25,13 @@ APPLICATIONS = {
     "celery": (PYTHON, 40),
     "socket.io": (NODE, 200),
     "limiter": (PYTHON, 500),
+    "tokens": (PYTHON, 1000),
+    "leaderboard": (PYTHON, 200),
 }
 # As in the benchmarks, the primary has a core for itself.
 SERVER_CORE, OTHER_CORE = sorted(os.sched_getaffinity(0))[-2:]
 READS = {b"GET", b"MGET", b"EXISTS", b"PING", b"PUBLISH"}
-WRITES = {b"SET", b"SETEX", b"DEL", b"LPUSH", b"MULTI", b"EVAL", b"EVALSHA"}
+WRITES = {b"SET", b"SETEX", b"DEL", b"LPUSH", b"ZINCRBY", b"MULTI", b"EVAL", b"EVALSHA"}
 # Constants of Linux that the module `socket` lacks.
 SO_RCVBUFFORCE, SO_TIMESTAMPNS, ETH_P_IP = 33, 35, 0x0800
 

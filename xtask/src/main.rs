@@ -117,7 +117,7 @@ enum Task {
     /// Compare the predictions of `advise` with what real cache libraries recompute (needs root on Debian 12). This builds
     /// nothing: it tests the programs in target/ci.
     AdvisedApplications,
-    /// Compare the verdicts of `dovetail-bench` with what five real applications do (needs root, and half an hour of an idle
+    /// Compare the verdicts of `dovetail-bench` with what seven applications do (needs root, and over an hour of an idle
     /// machine). This builds nothing: it tests the programs in target/release.
     #[command(disable_help_flag = true)]
     Verdicts {

@@ -761,7 +761,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // It measures times, so it comes after the suites that build.
     suite(
         "verdicts",
-        "do the verdicts and figures of the four comparisons hold for Django, BullMQ, Celery, Socket.IO and a rate limiter?",
+        "do the verdicts and figures of the four comparisons hold for Django, BullMQ, Celery, Socket.IO and three more applications?",
         &[
             (Program::Cargo, "build --release --package dovetail-bench --package dovetail-server"),
             (Program::XtaskAsDebianRoot, "verdicts"),
