@@ -22,6 +22,8 @@ use crate::benchmarks::vectors::indexes;
 pub(crate) const WAIT: &str = "wait";
 /// The value of the parameter `ack` for a quorum with leases.
 pub(crate) const LEASE: &str = "lease";
+/// The value of the parameter `ack` for a shard of `quorum-members`, which syncs each write and elects its primary.
+pub(crate) const DURABLE: &str = "durable";
 /// The value of the parameter `ack` for replication through a log outside the primary.
 pub(crate) const LOG: &str = "log";
 

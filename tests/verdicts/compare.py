@@ -28,6 +28,8 @@ ROUNDS = 5
 ERROR_MAX = 1.5
 # A recommendation is wrong if the runner-up is better by this factor in every round.
 NOTABLE = 1.05
+# A screen keeps a default unless another setup with the same guarantee saves 10 %.
+WORTH_A_CHANGE = 1 / 0.9
 VERDICTS_MIN = 0.75
 
 
@@ -38,22 +40,22 @@ class Screen:
         self.text = " ".join(text.split())
         self.record = record
         self.has_verdict = not re.search("(?i)no verdict", self.text[:200])
-        self.choices = re.findall(r"\b[Uu]se ([\w-]+)", text.split("\n\n")[0])
 
-        self.directives = re.findall(r"(?m)^    ([a-z].*)", text)
-        self.alternatives = {name: lines.split(", ") for name, lines in re.findall(r"(?m)^    # For (\S+) instead: (.*)", text)}
+        blocks = re.findall(r"(?m)^    # (.*)\n((?:    \S.*\n)+)", text)
+        self.blocks = {name: re.findall(r"(?m)^    ([a-z].*)", lines) for name, lines in blocks}
+        self.choices = list(self.blocks)
+        self.directives = next(iter(self.blocks.values()), [])
 
         tables = [paragraph.splitlines() for paragraph in text.split("\n\n") if paragraph.startswith(" " * 5)]
         header, *lines = [re.split(r" {3,}", line) for line in (tables or [[""]])[0]]
-        self.table = {cells[0]: dict(zip(header[1:], cells[1:])) for cells in lines}
+        self.table = {re.sub(r" \((default|present)\)$", "", cells[0]): dict(zip(header[1:], cells[1:])) for cells in lines}
 
     def figure(self, row, column):
         cell = self.table[row][column]
         return 0 if cell == "none" else float(cell.split()[0].replace(",", ""))
 
     def directives_of(self, name):
-        """A later line of a configuration file replaces an earlier one."""
-        return self.directives + self.alternatives.get(name, [])
+        return self.blocks[name]
 
     def metric(self, label):
         metrics = self.record["sections"][0]["rows"][0]["metrics"]
@@ -107,8 +109,8 @@ class Comparison:
         real = statistics.median(real)
         self.tally.note("figures", shown <= ERROR_MAX * real and real <= ERROR_MAX * shown, f"{self.name}, {what}: shown {shown:.3g}, real {real:.3g}")
 
-    def check_choice(self, what, own, rival):
-        is_worse = all(one > NOTABLE * other for one, other in zip(own, rival))
+    def check_choice(self, what, own, rival, factor=NOTABLE):
+        is_worse = all(one > factor * other for one, other in zip(own, rival))
         medians = f"{statistics.median(own):.3g} against {statistics.median(rival):.3g}"
         self.tally.note("recommendations", not is_worse, f"{self.name}, {what}: {medians}")
 
@@ -123,7 +125,7 @@ class Comparison:
         best = screen.choices[0]
         rival = min(screen.table.keys() - {best}, key=lambda row: screen.figure(row, "CPU time per request"))
         real = self.run_in_turns(self.server, {best: screen.directives, rival: [f"poller {rival}"]}, ROUNDS, 1)
-        self.check_choice(f"CPU time of {best} and {rival}", real[best]["% of a core"], real[rival]["% of a core"])
+        self.check_choice(f"CPU time of {best} and {rival}", real[best]["% of a core"], real[rival]["% of a core"], WORTH_A_CHANGE)
 
         rate = screen.metric("recorded requests per second")
         for row, figures in real.items():
@@ -155,10 +157,9 @@ class Comparison:
                 self.check_figure(f"{row}, {column}", screen.figure(row, column), [factor * value for value in figures[label]])
 
         # A backend that may lose more must be cheaper in what the screen has named.
-        for other, column in re.findall(r"use ([\w-]+): its (write latency|CPU time|disk writes)", screen.text):
+        for other, verb, column in re.findall(r"(?:use|keep) ([\w-]+)[^.]*\. That (raises|lowers) the (write latency|CPU time|disk writes)", screen.text):
             label = next(label for known, label, _ in columns if known == column)
-            is_safer = screen.table[other]["can lose"] == "nothing"
-            cheap, dear = (screen.choices[0], other) if is_safer else (other, screen.choices[0])
+            cheap, dear = (screen.choices[0], other) if verb == "raises" else (other, screen.choices[0])
             self.check_choice(f"{column} of {cheap} and {dear}", real[cheap][label], real[dear][label])
         return True
 
@@ -172,9 +173,10 @@ class Comparison:
         configurations |= {name: screen.directives_of(name) for name in screen.choices}
         real = self.run_in_turns(lambda stack, lines: shard(stack, self.args.server, lines, DELAY_MS / 1e3), configurations, ROUNDS, 1)
 
-        safe, *fast = screen.choices
-        for choice, rival in [(safe, "lease" if safe == "quorum" else "quorum"), *((name, safe) for name in fast)]:
-            self.check_choice(f"a user's wait with {choice} and {rival}", real[choice]["wait ms"], real[rival]["wait ms"])
+        _durable, safe, fast = screen.choices
+        rival = "lease" if safe == "quorum" else "quorum"
+        self.check_choice(f"a user's wait with {safe} and {rival}", real[safe]["wait ms"], real[rival]["wait ms"], WORTH_A_CHANGE)
+        self.check_choice(f"a user's wait with {fast} and {safe}", real[fast]["wait ms"], real[safe]["wait ms"])
         for row, figures in real.items():
             for column, label in [("write (ms)", "write ms"), ("read (ms)", "read ms"), ("average request (ms)", "mean ms")]:
                 if screen.table[row].get(column, "-") != "-" and label in figures:

@@ -51,12 +51,16 @@ def until(what, holds):
         time.sleep(0.02)
 
 
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()[1]
+
+
 class Server:
     """A server with a configuration file of these lines."""
 
-    def __init__(self, stack, program, lines, core=SERVER_CORE):
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port = probe.getsockname()[1]
+    def __init__(self, stack, program, lines, core=SERVER_CORE, port=None):
+        self.port = port or free_port()
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (folder / "conf").write_text("\n".join([f"port {self.port}", f"dir {folder}", 'save ""', *lines, ""]))
         self.process = spawn(stack, [program, folder / "conf"], core, stdout=subprocess.DEVNULL)
@@ -99,7 +103,13 @@ def delayed(stack, port, seconds):
 
     def accept():
         while True:
-            ends = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
+            client = listener.accept()[0]
+            try:
+                ends = client, socket.create_connection(("127.0.0.1", port))
+            except ConnectionRefusedError:
+                # The members of a shard start one after the other.
+                client.close()
+                continue
             for source, target in ends, ends[::-1]:
                 pieces = queue.SimpleQueue()
                 in_background(receive, source, pieces)
@@ -117,13 +127,28 @@ def delayed(stack, port, seconds):
     return listener.getsockname()[1]
 
 
+def members(stack, program, lines, delay):
+    """Starts three members, which are listed with the ports of their proxies. Returns the one that is to be elected."""
+    ports = [free_port() for _ in range(3)]
+    listed = [delayed(stack, port, delay) for port in ports]
+    lines = [re.sub(r"HOST(\d):6379", lambda host: f"127.0.0.1:{listed[int(host[1]) - 1]}", line) for line in lines]
+
+    def start(index, priority, core):
+        return Server(stack, program, [*lines, f"replica-announce-port {listed[index]}", f"replica-priority {priority}"], core, ports[index])
+
+    return [start(0, 1, SERVER_CORE), start(1, 100, OTHER_CORE), start(2, 100, OTHER_CORE)][0]
+
+
 def shard(stack, program, lines, delay):
     """Returns the primary of three servers that are `delay` seconds apart."""
     lines = [*lines, "repl-diskless-sync-delay 0"]
-    primary = Server(stack, program, lines)
-    port = delayed(stack, primary.port, delay)
-    for _ in range(2):
-        Server(stack, program, [*lines, f"replicaof 127.0.0.1 {port}"], OTHER_CORE)
+    if any(line.startswith("quorum-members") for line in lines):
+        primary = members(stack, program, lines, delay)
+    else:
+        primary = Server(stack, program, lines)
+        port = delayed(stack, primary.port, delay)
+        for _ in range(2):
+            Server(stack, program, [*lines, f"replicaof 127.0.0.1 {port}"], OTHER_CORE)
     until("the replicas", lambda: primary.ask("DEL probe") == ":0" and primary.ask("INFO replication").count("state=online") == 2)
     return primary
 

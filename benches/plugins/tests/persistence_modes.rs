@@ -63,7 +63,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     assert_eq!(
         // It is there only if the kernel allows it.
         names.join(" ").replace(" direct-always", ""),
-        "none rdb aof-no aof-everysec aof-always hybrid-no hybrid-everysec hybrid-always \
+        "none rdb (default) aof-no aof-everysec aof-always hybrid-no hybrid-everysec hybrid-always \
          one-file-no one-file-everysec one-file-always \
          group-commit-no group-commit-everysec group-commit-always remote-always"
     );

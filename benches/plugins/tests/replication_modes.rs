@@ -30,10 +30,12 @@ fn run(command: &str) -> String {
 fn log_and_outside_backends_are_compared_with_a_majority() {
     let screen = run("replication ack=quorum,first-replica,log,to-file rate=100 seconds=0.05");
     let lost = |mode: &str| {
+        // On a busy machine, "(INVALID)" may follow the name.
+        let starts = [format!("{mode}  "), format!("{mode} (")];
         let line = screen
             .lines()
-            .find(|line| line.starts_with(&format!("{mode}  ")));
-        line.and_then(|line| line.rsplit("   ").next())
+            .find(|line| starts.iter().any(|start| line.starts_with(start)));
+        line.and_then(|line| line.split("   ").filter(|cell| !cell.is_empty()).nth(1))
             .expect(&screen)
             .trim()
     };

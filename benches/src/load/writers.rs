@@ -20,7 +20,6 @@ use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::keys::{DIGITS, write_digits};
 use super::replies::ReplyCounts;
 use crate::measure::Latencies;
-use crate::record::ReplyLog;
 
 /// The timeout of WAIT, in milliseconds.
 const WAIT_MS: &str = "1000";
@@ -62,7 +61,6 @@ pub(crate) struct Writers {
     rate: u32,
     /// How many writes have had their replies in time to count, in all runs. Other threads may watch it.
     pub(crate) answered: Arc<AtomicU64>,
-    pub(crate) log: ReplyLog,
 }
 
 #[derive(Debug)]
@@ -117,7 +115,6 @@ impl Writers {
             replies_per_write: 1 + u64::from(sends_wait),
             rate,
             answered: Arc::default(),
-            log: ReplyLog::default(),
         })
     }
 
@@ -187,7 +184,6 @@ impl Writers {
                 idle.push_back((index, last_event));
                 if !is_over() {
                     written.count_write(index, writer, replies, last_event);
-                    self.log.note(last_event, last_event - writer.sent, 1);
                     self.answered.fetch_add(1, Ordering::SeqCst);
                 }
             }

@@ -12,7 +12,6 @@ use super::chart::HALF;
 use super::comparison::{Comparison, Line, Score};
 use super::look::{self, DOVETAIL, Look};
 use super::{INVALID, marker, number, thousands};
-use crate::measure::{Interval, Stats};
 use crate::server::Kind;
 
 /// The height of a bar, and of a bar with the space around it, in pixels.
@@ -136,13 +135,12 @@ pub(super) fn with_readable_scales(mut groups: Vec<Group>) -> Vec<Group> {
 }
 
 impl Bar {
-    /// A bar for the rounds of a metric, in another unit if `factor` is not 1. Only a highlighted one has a colour.
-    pub(super) fn of_rounds(name: &str, values: &[f64], factor: f64, is_highlighted: bool) -> Self {
-        let interval = Interval::of_median(values);
+    /// A bar without an error bar. Only a highlighted one has a colour.
+    pub(super) fn plain(name: &str, value: f64, is_highlighted: bool) -> Self {
         Self {
             name: name.to_owned(),
-            value: factor * Stats::of(values.iter().copied()).median,
-            range: interval.map(|interval| (factor * interval.low, factor * interval.high)),
+            value,
+            range: None,
             is_invalid: false,
             colour: if is_highlighted {
                 DOVETAIL.colour

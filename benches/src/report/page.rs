@@ -72,16 +72,20 @@ impl Page {
         self.body += &format!("<p class=\"warning\">{}</p>\n", with_code(text));
     }
 
-    /// Appends a box with the paragraphs of a conclusion, and the lines to paste.
+    /// Appends a box with the paragraphs of a conclusion, and the blocks of lines to paste. An empty line ends a block.
     pub(super) fn conclusion(&mut self, paragraphs: &[String], directives: &[String]) {
         self.body += "<div class=\"conclusion\">\n";
         for text in paragraphs {
             self.text(&with_micro_signs(text));
         }
-        if !directives.is_empty() {
-            self.code(&directives.join("\n"));
+        self.body += "<div class=\"blocks\">";
+        for block in directives
+            .split(String::is_empty)
+            .filter(|block| !block.is_empty())
+        {
+            self.code(&block.join("\n"));
         }
-        self.body += "</div>\n";
+        self.body += "</div></div>\n";
     }
 
     /// Appends a chart that fills the width of the page. A phone gets a drawing of its own, so that the text stays legible.
@@ -100,30 +104,33 @@ impl Page {
         self.grid("charts", charts.iter().map(Chart::svg).collect());
     }
 
-    /// Appends the table of a screen. The lines that begin with one of the `chosen` names stand out, and so do headings.
+    /// Appends the table of a screen. The rows and the columns that have one of the `chosen` names stand out.
     pub(super) fn table_of_figures(&mut self, table: &Table, chosen: &[String]) {
+        // A mark such as "(default)" may follow a name.
+        let is_chosen = |cell: &String| {
+            let name = cell
+                .split_once(" (")
+                .map_or(cell.as_str(), |(name, _)| name);
+            chosen.iter().any(|choice| choice == cell || choice == name)
+        };
+
         self.body += "<div class=\"wide\"><table class=\"figures\">\n";
-        let mut is_heading = true;
-        for cells in &table.rows {
-            // An empty row comes before another heading.
-            let Some(name) = cells.first() else {
-                is_heading = true;
-                continue;
-            };
-            let kind = if std::mem::take(&mut is_heading) {
-                "th"
-            } else {
-                "td"
-            };
-            self.body += if chosen.contains(name) {
-                "<tr class=\"chosen\">"
-            } else {
-                "<tr>"
-            };
-            for cell in cells {
-                self.element(kind, &with_micro_signs(cell));
+        // An empty row comes before another header.
+        for part in table.rows.split(Vec::is_empty) {
+            for (index, cells) in part.iter().enumerate() {
+                let kind = if index == 0 { "th" } else { "td" };
+                self.body += "<tr>";
+                for (cell, heading) in cells.iter().zip(&part[0]) {
+                    let class = if is_chosen(&cells[0]) || is_chosen(heading) {
+                        " class=\"chosen\""
+                    } else {
+                        ""
+                    };
+                    let text = escape(&with_micro_signs(cell));
+                    self.body += &format!("<{kind}{class}>{text}</{kind}>");
+                }
+                self.body += "</tr>\n";
             }
-            self.body += "</tr>\n";
         }
         self.body += "</table></div>\n";
     }
@@ -269,6 +276,7 @@ pub(super) fn chart_file(chart: &Chart) -> String {
 fn with_micro_signs(text: &str) -> String {
     let words = text.split(' ').map(|word| match word {
         "us" => "\u{b5}s",
+        "us," => "\u{b5}s,",
         "us." => "\u{b5}s.",
         other => other,
     });

@@ -178,8 +178,18 @@ impl Server {
 
     /// Kills the server if it still runs, and starts `system` with its files and its port.
     pub(crate) fn restart(self, system: &System, core: Option<usize>) -> Result<Self> {
-        let addr = self.addr;
-        let mut server = Self::spawn(system, self.crash(), core, addr)?;
+        let port = self.addr.port();
+        Self::start_on(system, self.crash(), core, port)
+    }
+
+    /// Like [`Self::start`], on a port that others already know.
+    pub(super) fn start_on(
+        system: &System,
+        directory: TempDir,
+        core: Option<usize>,
+        port: u16,
+    ) -> Result<Self> {
+        let mut server = Self::spawn(system, directory, core, (Ipv4Addr::LOCALHOST, port).into())?;
         let ready = server.await_ping(LOAD_TIMEOUT);
         ready.with_context(|| server.log_tail())?;
         Ok(server)

@@ -114,8 +114,9 @@ impl System {
     /// The directives that the system is started with, each with its last value. Addresses, paths and secrets are left
     /// out, because reports show the result.
     pub(crate) fn directives(&self) -> BTreeMap<String, String> {
-        const PRIVATE: [&str; 10] = [
+        const PRIVATE: [&str; 11] = [
             "port",
+            "members",
             "bind",
             "replicaof",
             "url",

@@ -71,7 +71,22 @@ impl Testbed {
         directory: TempDir,
         core: Option<usize>,
     ) -> Result<Server> {
-        let server = Server::start(system, directory, core)?;
+        self.noted(system, Server::start(system, directory, core)?)
+    }
+
+    /// Like [`Self::start_in`], on a port that others already know.
+    pub(crate) fn start_on(
+        &self,
+        system: &System,
+        directory: TempDir,
+        core: Option<usize>,
+        port: u16,
+    ) -> Result<Server> {
+        self.noted(system, Server::start_on(system, directory, core, port)?)
+    }
+
+    /// Remembers the version and the settings of a `server` that has started.
+    fn noted(&self, system: &System, server: Server) -> Result<Server> {
         let version = server.client()?.product_version();
         self.note_version(&system.name, &version, Some(server.process));
         self.note_settings(system);

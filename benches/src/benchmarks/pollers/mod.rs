@@ -50,7 +50,7 @@ pub(crate) const READ_P50: &str = "p50 latency of reads, us";
 pub(crate) const READ_P99: &str = "p99 latency of reads, us";
 pub(crate) const WRITE_P50: &str = "p50 latency of writes, us";
 pub(crate) const WRITE_P99: &str = "p99 latency of writes, us";
-pub(crate) const CONNECTIONS: &str = "connections";
+const CONNECTIONS: &str = "connections";
 
 /// The length of the run whose course the report shows.
 const SHOWN_RUN: Duration = Duration::from_millis(600);

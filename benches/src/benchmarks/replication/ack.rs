@@ -1,18 +1,19 @@
 //! The parameter `ack`: when a write counts as acknowledged, how it reaches the replicas, and the options for that.
 
 use anyhow::{Result, ensure};
+use dovetail_seam::replication::LINK_HOST;
 use dovetail_server::Backends;
 
 use crate::parameters::{Parameter, Role, owned, values_of};
-use crate::plugins::{self, LEASE, LOG, WAIT};
+use crate::plugins::{self, DURABLE, LEASE, LOG, WAIT};
 use crate::round::Round;
 use crate::server::{Kind, System};
 
 pub(crate) const ACK: Parameter = Parameter::text(
     "ack",
     "",
-    "how writes are replicated: a replication-mode, quorum with leases for reads (lease), WAIT 1 after writes (wait), \
-     the replication log, or another link",
+    "how writes are replicated: a replication-mode, quorum with leases for reads (lease), quorum-members with an AOF \
+     (durable), WAIT 1 after writes (wait), the replication log, or another link",
 )
 .one_of(|| names(plugins::backends()).collect())
 .with_role(Role::List);
@@ -22,10 +23,15 @@ pub(crate) const REPLICAS: usize = 2;
 /// The option for `ack=lease`, unless the user gives that directive.
 const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
 
+/// The options for `ack=durable`, besides the list of the members.
+pub(super) const DURABLE_OPTIONS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+
 /// How changes reach the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Direct,
+    /// Directly, from the primary that the `quorum-members` have elected.
+    Members,
     Log,
     /// Through the named link, which another crate has added.
     Outside(&'static str),
@@ -35,7 +41,7 @@ pub(super) enum Route {
 pub(crate) fn names(backends: &Backends) -> impl Iterator<Item = &'static str> {
     let policies = backends.ack_policies().iter().map(|row| row.name);
     let links = backends.links().iter().map(|row| row.name);
-    policies.chain([LEASE, WAIT, LOG]).chain(links)
+    policies.chain([LEASE, DURABLE, WAIT, LOG]).chain(links)
 }
 
 /// Gives each system a copy for each value of `ack`, if the parameter has any.
@@ -64,36 +70,51 @@ pub(super) fn route(system: &System) -> Route {
     match links.find(|link| of(system) == Some(link.name)) {
         Some(link) => Route::Outside(link.name),
         None if of(system) == Some(LOG) => Route::Log,
+        None if of(system) == Some(DURABLE) => Route::Members,
         None => Route::Direct,
     }
 }
 
 /// The lines of a configuration file that select this value of `ack`. With `wait`, the application sends WAIT besides.
 pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
-    let mut links = plugins::backends().links().iter();
-    match ack {
-        "async" | WAIT => owned(&["replication-mode async"]),
-        LOG => owned(&["replication-mode async", "replication-log URL"]),
-        LEASE => {
-            let mut lines = directives("quorum", replicas);
-            lines.push(format!("quorum-lease-ms {}", LEASE_OPTION[1]));
-            lines
-        }
-        link if links.any(|entry| entry.name == link) => {
-            vec![
-                "replication-mode async".to_owned(),
-                format!("replication-link {link}"),
-            ]
-        }
-        mode => vec![
-            format!("replication-mode {mode}"),
-            format!("replication-copies {}", replicas + 1),
-        ],
+    let copies = replicas + 1;
+    if ack == DURABLE {
+        let members = Vec::from_iter((1..=copies).map(|number| format!("HOST{number}:6379")));
+        let list = format!("quorum-members {}", members.join(" "));
+        return owned(&[&list, "appendonly yes", "appendfsync always"]);
     }
+
+    let asynchronous = "replication-mode async";
+    let copies = format!("replication-copies {copies}");
+    let lease = format!("quorum-lease-ms {}", LEASE_OPTION[1]);
+    let link = format!("{LINK_HOST} 0");
+    let mut links = plugins::backends().links().iter();
+    let (mut lines, primary) = match ack {
+        "async" | WAIT => (owned(&[asynchronous]), "HOST1 6379"),
+        LOG => (owned(&[asynchronous, "replication-log URL"]), &*link),
+        LEASE => (
+            owned(&["replication-mode quorum", &copies, &lease]),
+            "HOST1 6379",
+        ),
+        name if links.any(|entry| entry.name == name) => (
+            owned(&[asynchronous, &format!("replication-link {name}")]),
+            &*link,
+        ),
+        mode => (
+            owned(&[&format!("replication-mode {mode}"), &copies]),
+            "HOST1 6379",
+        ),
+    };
+    lines.push(format!("# Only on the replicas: replicaof {primary}"));
+    lines
 }
 
 /// The system with the options for its value of `ack`. The primary and its direct replicas need the same.
 pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
+    ensure!(
+        route(system) != Route::Members,
+        "not supported: only `replication` and `requests` start quorum-members"
+    );
     ensure!(
         route(system) == Route::Direct,
         "not supported: Sentinel does not promote the followers of a link"

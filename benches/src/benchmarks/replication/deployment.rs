@@ -4,12 +4,13 @@
 //! machine "fails" when that proxy drops the data in flight; the kernel would still deliver what a killed process has sent.
 //! The client of a real broker and an outside link make their own connections, so they get no proxy.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_seam::replication::LINK_HOST;
+use dovetail_testkit::process::ReservedPort;
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 
 use super::ack::{self, Route};
@@ -42,10 +43,14 @@ struct Network {
 impl Network {
     /// The address at which another server reaches `server`.
     fn path_to(&mut self, server: &Server) -> Result<SocketAddr> {
+        self.path_to_port(server.addr.port())
+    }
+
+    fn path_to_port(&mut self, port: u16) -> Result<SocketAddr> {
         let Some(delay) = self.delay else {
-            return Ok(server.addr);
+            return Ok((Ipv4Addr::LOCALHOST, port).into());
         };
-        let proxy = Proxy::with_delay(server.addr.port(), delay)?;
+        let proxy = Proxy::with_delay(port, delay)?;
         let addr = addr_of(&proxy);
         self.proxies.push(proxy);
         Ok(addr)
@@ -65,7 +70,7 @@ impl Deployment {
         let route = ack::route(system);
         ensure!(
             route == Route::Direct || matches!(system.kind, Kind::Dovetail(_)),
-            "not supported: the server cannot replicate through a log"
+            "not supported: only Dovetail has this kind of replication"
         );
 
         let mut network = Network {
@@ -82,6 +87,7 @@ impl Deployment {
                 group.await_writes()?;
                 group
             }
+            (Route::Members, _) => start_members(trial, &mut network, replicas)?,
             (Route::Log, None) => {
                 let command = system.command.iter().map(String::as_str);
                 let plain = System::new("broker", system.kind.clone(), command);
@@ -135,18 +141,26 @@ impl Deployment {
                 ..ProxyConditions::default()
             };
             let outwards = match self.route {
-                Route::Direct => Direction::FromServer,
+                Route::Direct | Route::Members => Direction::FromServer,
                 Route::Log | Route::Outside(_) => Direction::ToServer,
             };
             uplink.set(outwards, silent);
             uplink.refuse(true);
             uplink.cut();
         }
+        if self.route == Route::Members && !self.network.proxies.is_empty() {
+            // A refused connection starts the election at once. Its timeout would only make the round longer.
+            self.network.proxies.remove(0);
+        }
         self.group.primary.kill_now()
     }
 
     /// Promotes the replica with the largest offset, after each has got all that it can still get. `None` without replicas.
     pub(super) fn promote(&self) -> Result<Option<&Server>> {
+        if self.route == Route::Members {
+            return self.await_election();
+        }
+
         let mut replicas = Vec::new();
         for replica in &self.group.replicas {
             let mut client = replica.client()?;
@@ -170,6 +184,19 @@ impl Deployment {
         Ok(Some(server))
     }
 
+    fn await_election(&self) -> Result<Option<&Server>> {
+        let mut elected = None;
+        wait_until(TIMEOUT, "the members have elected no primary", || {
+            for member in &self.group.replicas {
+                if member.client()?.info("replication")?.field("role") == Some("master") {
+                    elected = Some(member);
+                }
+            }
+            Ok(elected.is_some())
+        })?;
+        Ok(elected)
+    }
+
     fn is_drained(&self, replica: &mut Client) -> Result<bool> {
         if self.route == Route::Direct {
             return Ok(!replica.has_primary()?);
@@ -180,6 +207,52 @@ impl Deployment {
         thread::sleep(QUIET + self.network.delay.unwrap_or_default());
         Ok(offset(replica)? == before)
     }
+}
+
+/// Starts `quorum-members` that know each other only by their addresses in the `network`.
+fn start_members(trial: Trial<'_>, network: &mut Network, replicas: usize) -> Result<Group> {
+    let testbed = trial.testbed;
+    let mut places = Vec::new();
+    for _ in 0..=replicas {
+        let port = ReservedPort::new()?;
+        places.push((network.path_to_port(port.number())?, port));
+    }
+    let system = trial.system.with_options(ack::DURABLE_OPTIONS);
+    let system = system.with_options(["--quorum-members"]);
+    let system = system.with_options(places.iter().map(|(listed, _)| listed.to_string()));
+
+    let start = |(listed, port): &(SocketAddr, ReservedPort), priority, directory, core| {
+        let announced = listed.port().to_string();
+        let own = [
+            "--replica-announce-port",
+            &announced,
+            "--replica-priority",
+            priority,
+        ];
+        testbed.start_on(&system.with_options(own), directory, core, port.number())
+    };
+    // The member with the lowest priority is elected.
+    let primary = start(&places[0], "1", testbed.scratch()?, testbed.pinning.server)?;
+    let others = places[1..].iter();
+    let others =
+        others.map(|place| start(place, "100", testbed.scratch()?, testbed.pinning.client));
+    let group = Group {
+        primary,
+        replicas: others.collect::<Result<_>>()?,
+    };
+
+    group.await_writes()?;
+    // Only members with a vote can replace the primary.
+    for member in &group.replicas {
+        wait_until(TIMEOUT, "a member has no vote", || {
+            Ok(member
+                .client()?
+                .info("replication")?
+                .field("quorum_has_vote")
+                == Some("1"))
+        })?;
+    }
+    Ok(group)
 }
 
 /// Starts a primary that writes to a link, and `count` servers that follow it, if the link allows that.

@@ -21,7 +21,7 @@ use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
 use crate::parameters::{Parameter, Role};
-use crate::record::{ReplyLog, Row};
+use crate::record::Row;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
@@ -32,8 +32,9 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Which replication mode for which need",
     text: "Clients write to a primary until its machine fails; the replica with the largest offset is promoted. A write \
         is acknowledged when the primary has it (async, log), when WAIT reports a replica (wait), or when a majority \
-        (quorum, lease) or all of the servers have it. With log, replicas follow Dovetail's replication log, whose \
-        broker is emulated unless `broker` names a real one.",
+        (quorum, lease) or all of the servers have it. Only with durable do the servers have an AOF, and elect the new \
+        primary themselves. With log, replicas follow Dovetail's replication log, whose broker is emulated unless \
+        `broker` names a real one.",
     params: &[
         ACK.with_default("all"),
         WORKLOAD,
@@ -191,14 +192,7 @@ fn write_until_failure(
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
 
     let answered = Arc::clone(&writers.answered);
-    let begin = Instant::now();
-    if trial.is_first {
-        writers.log.start();
-    }
-    let writing = Worker::start(move |stop| {
-        let written = writers.write_until(&|| stop.load(Ordering::SeqCst))?;
-        Ok((written, writers.log))
-    });
+    let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
     let probed = group
         .primary
         .process
@@ -212,9 +206,8 @@ fn write_until_failure(
 
     // Replies that come after this do not count, so no write counts as lost that was acknowledged after the failure.
     writing.ask_to_stop();
-    let failed_at = Instant::now();
     deployment.fail_primary()?;
-    let (written, mut log) = writing.finish()?;
+    let written = writing.finish()?;
     let (Probed { lags, reads }, usage) = probed?;
     ensure!(!has_ended_early, "the server closed a connection");
     if let Some(refusal) = &written.first_refusal {
@@ -222,21 +215,14 @@ fn write_until_failure(
     }
     ensure!(written.count > 0, "no write was acknowledged");
 
-    let mut events = vec![(failed_at, "the primary fails")];
     if let Some(promoted) = deployment.promote()? {
-        events.push((Instant::now(), "promotion"));
         let lost = lost_writes(&written, &mut promoted.client()?)?;
-        if trial.is_first {
-            log = keep_writing(trial, promoted, log, length / 2)?;
-        }
         row.lower_is_better(LOST, lost);
         row.lower_is_better(LAG, median_ms(&lags));
         row.highest("max lag ms", lags.percentiles().max / 1e3);
         row.total("kills", 1.0);
         row.total("kills with loss", f64::from(lost > 0.0));
     }
-
-    row.over_time = log.finish(begin, &events);
 
     let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
     match rate {
@@ -254,25 +240,6 @@ fn write_until_failure(
         writes: written.latencies,
         reads,
     })
-}
-
-/// Sends the same load to the promoted replica, and adds its replies to `log`. That server has no replicas to wait for.
-fn keep_writing(
-    trial: Trial<'_>,
-    promoted: &Server,
-    log: ReplyLog,
-    length: Duration,
-) -> Result<ReplyLog> {
-    let (clients, rate) = (
-        trial.scenario.usize_of("clients"),
-        trial.scenario.u32_of("rate"),
-    );
-    let mut writers = Writers::connect(promoted.addr, clients, Acknowledged::ByReply, rate)?;
-    writers.log = log;
-
-    let begin = Instant::now();
-    writers.write_until(&|| begin.elapsed() >= length)?;
-    Ok(writers.log)
 }
 
 /// Every writer overwrites its own key with increasing numbers, so its loss is the last acknowledged number minus the
@@ -374,7 +341,10 @@ mod tests {
         let compared = BENCHMARK.params[0]
             .checked(&BENCHMARK.params[0].default_values())
             .unwrap();
-        assert_eq!(compared.join(" "), "async quorum all lease wait log");
+        assert_eq!(
+            compared.join(" "),
+            "async quorum all lease durable wait log"
+        );
 
         let params = benchmarks::all().flat_map(|benchmark| benchmark.params);
         for ack in params.filter(|param| param.name == ACK.name) {

@@ -2,9 +2,10 @@
 //! paste, one table, and what its columns mean.
 //!
 //! Invariants: 1. a difference that is not certain is never claimed; 2. the table has the figure that has decided;
-//! 3. an invalid row is not ranked; 4. the directives are safe to paste as they are.
+//! 3. an invalid row is not ranked; 4. each block of directives is a row of the table, and is complete.
 //! Not here: the other metrics, which the HTML page folds away.
 
+mod baseline;
 mod eviction;
 mod page;
 mod persistence;
@@ -41,7 +42,7 @@ pub(super) struct Screen {
 struct Advice {
     /// Each sentence or two about one choice begins a new line.
     conclusion: Vec<String>,
-    /// Lines of a configuration file. The first choice is active, and the others are comments.
+    /// A block of lines for a configuration file for each choice. A comment with the name of its row comes first.
     directives: Vec<String>,
     /// The systems that it recommends, beginning with the first choice.
     choices: Vec<String>,
@@ -55,17 +56,17 @@ impl Advice {
         }
     }
 
-    /// Adds a choice with all its `directives`. After the first one, only those are shown that differ.
-    fn recommend(&mut self, name: &str, text: String, mut directives: Vec<String>) {
+    /// Adds a choice with all its `directives`, so that its block can be pasted without the others.
+    fn recommend(&mut self, name: &str, text: String, directives: Vec<String>) {
         self.conclusion.push(text);
-        if self.choices.is_empty() {
-            self.directives = directives;
-        } else {
-            directives.retain(|line| !self.directives.contains(line));
-            let comment = format!("# For {name} instead: {}", directives.join(", "));
-            self.directives
-                .extend((!directives.is_empty()).then_some(comment));
+        if self.choices.iter().any(|choice| choice == name) {
+            return;
         }
+        if !self.directives.is_empty() {
+            self.directives.push(String::new());
+        }
+        self.directives.push(format!("# {name}"));
+        self.directives.extend(directives);
         self.choices.push(name.to_owned());
     }
 
@@ -102,7 +103,7 @@ impl Screen {
             .advice
             .directives
             .iter()
-            .map(|line| format!("    {line}"));
+            .map(|line| format!("    {line}").trim_end().to_owned());
         let mut paragraphs = vec![
             lines(&self.advice.conclusion),
             Vec::from_iter(directives).join("\n"),
@@ -224,10 +225,33 @@ mod testing {
 
     /// The `screen` of these rows, with single spaces between its words.
     pub(super) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
-        let section = Section {
-            rows: rows.to_vec(),
+        text_in(Section::default(), screen, rows)
+    }
+
+    /// A section whose recorded server has these `directives`.
+    pub(super) fn recorded(directives: &[(&str, &str)]) -> Section {
+        let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
+        Section {
+            recorded_directives: directives.iter().map(owned).collect(),
             ..Section::default()
-        };
+        }
+    }
+
+    /// A section during which other programs have used the machine.
+    pub(super) fn disturbed() -> Section {
+        Section {
+            other_load: vec![0.0, 90.0],
+            ..Section::default()
+        }
+    }
+
+    /// Like [`text_of`], with the other fields of `section`.
+    pub(super) fn text_in(
+        mut section: Section,
+        screen: fn(&Section) -> Option<Screen>,
+        rows: &[Row],
+    ) -> String {
+        section.rows = rows.to_vec();
         let text = screen(&section).unwrap().text(&[], false);
         Vec::from_iter(text.split_whitespace()).join(" ")
     }

@@ -1,7 +1,6 @@
 //! A screen on the HTML page: the conclusion, one large chart that shows why, the table, and the course over time.
 
 use super::Screen;
-use crate::record::Row;
 use crate::record::over_time::{Interval, OverTime};
 use crate::report::chart::{Axis, Chart, HALF, Series, decades, micros};
 use crate::report::page::Page;
@@ -28,33 +27,25 @@ impl Screen {
         }
     }
 
-    /// Appends the course of each system over time. Only those of the recommended systems are open.
+    /// Appends the course of each system over time, beginning with the recommended ones.
     fn add_courses(&self, page: &mut Page) {
-        let rows = self.rows.iter().filter(|row| row.over_time.is_some());
-        let (chosen, others): (Vec<&Row>, Vec<&Row>) =
-            rows.partition(|row| self.advice.is_choice(row));
-        if chosen.is_empty() && others.is_empty() {
+        let rows = self.rows.iter();
+        let mut courses =
+            Vec::from_iter(rows.filter_map(|row| Some((row, row.over_time.as_ref()?))));
+        if courses.is_empty() {
             return;
         }
+        courses.sort_by_key(|(row, _)| !self.advice.is_choice(row));
 
         // All systems share their axes, so that their charts can be compared.
-        let courses = Vec::from_iter(self.rows.iter().filter_map(|row| row.over_time.as_ref()));
-        let axes = Axes::of(&courses);
-        let add = |page: &mut Page, rows: &[&Row]| {
-            for row in rows {
-                if let Some(course) = &row.over_time {
-                    page.caption(&row.system);
-                    page.charts(&axes.charts(course));
-                }
+        let axes = Axes::of(&Vec::from_iter(courses.iter().map(|(_, course)| *course)));
+        page.folded("Latency and throughput over time", |page| {
+            page.text(&format!("These charts show {}. They are from one short run, and each point stands for the replies of one interval.", self.course));
+            for (row, course) in courses {
+                page.caption(&row.system);
+                page.charts(&axes.charts(course));
             }
-        };
-
-        page.heading("Over time");
-        page.text(&format!("These charts show {}. They are from one run, and each point stands for the replies of one interval.", self.course));
-        add(page, &chosen);
-        if !others.is_empty() {
-            page.folded("The other backends over time", |page| add(page, &others));
-        }
+        });
     }
 }
 

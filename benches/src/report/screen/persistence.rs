@@ -1,7 +1,10 @@
 //! The screen of `persistence`: the cheapest backend for each loss that an application can bear.
 
-use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
-use super::{Advice, Screen, directives_of, name_cell, rounded, with_short_names, with_unit};
+use super::baseline::{Baseline, saves_enough};
+use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
+use super::{
+    Advice, Screen, directives_of, listed, name_cell, rounded, with_short_names, with_unit,
+};
 use crate::benchmarks::persistence::NAME;
 use crate::benchmarks::persistence::period::{
     CPU, NO_DATASET, P50, RESTART, REWRITE_INTERVAL, SAVE_MB, SCALED_SAVE, WRITTEN,
@@ -10,6 +13,7 @@ use crate::benchmarks::persistence::power_failure::{
     Loss, TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE,
 };
 use crate::benchmarks::replay::{self, SAMPLE};
+use crate::parameters::owned;
 use crate::record::{Row, Section};
 use crate::report::Table;
 
@@ -27,8 +31,8 @@ struct Cost {
 #[rustfmt::skip]
 static COSTS: [Cost; 4] = [
     Cost { heading: "write latency", label: P50, unit: "us", factor: |_| 1.0, negligible: 15.0 },
-    Cost { heading: "CPU time", label: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 0.5 },
-    Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 1.0 },
+    Cost { heading: "CPU time", label: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 1.0 },
+    Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 10.0 },
     Cost { heading: "restart", label: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.5 },
 ];
 
@@ -36,6 +40,12 @@ static COSTS: [Cost; 4] = [
 const WORTH_A_LOSS: f64 = 1.5;
 /// The loss that most applications accept: that of `appendfsync everysec`, with time for the fsync.
 const USUAL_LOSS_SECONDS: f64 = 2.0;
+
+/// The directives that select a backend which `docs/support.md` calls experimental.
+const EXPERIMENTAL: [&str; 2] = ["disk direct", "persistence-backend checkpoint"];
+
+/// The row without persistence.
+const NONE: &str = "none";
 
 const NO_DISK: &str = "No verdict: the kernel counts no written bytes in this directory, so an fsync may cost nothing there. \
     Choose a disk with --dir.";
@@ -57,21 +67,16 @@ impl Cost {
     fn lead(&self, row: &Row, other: &Row) -> Option<f64> {
         let matters = self.of(other)? - self.of(row)? >= self.negligible;
         let ratio = cost_ratio(other, row, self.label)?;
-        (matters && is_ahead(row, other, self.label)).then_some(ratio.estimate)
+        (matters && saves_enough(row, other, self.label)).then_some(ratio.estimate)
     }
 
-    /// Such as "write latency is 80 us instead of 500 us".
-    fn contrast(&self, row: &Row, other: &Row) -> String {
-        let verb = if self.heading.ends_with('s') {
-            "are"
-        } else {
-            "is"
-        };
+    /// Such as "the write latency from 500 us to 80 us".
+    fn change(&self, from: &Row, to: &Row) -> String {
         format!(
-            "{} {verb} {} instead of {}",
+            "the {} from {} to {}",
             self.heading,
-            self.text(row),
-            self.text(other)
+            self.text(from),
+            self.text(to)
         )
     }
 }
@@ -84,10 +89,18 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     }
 
+    let baseline = Baseline::new(section, recorded_backend(section), "rdb");
     let advice = match obstacle(&rows) {
         Some(obstacle) => Advice::without_verdict(obstacle),
-        None => advice(section, &rows),
+        None => Adviser {
+            section,
+            rows: &rows,
+            baseline: &baseline,
+        }
+        .advice(),
     };
+    let mut explanation = explanation(&rows);
+    explanation.push(rule(&rows, &baseline));
     let chart = [&COSTS[0], &COSTS[2]].map(|cost| {
         let title = format!("{} ({})", crate::report::capital(cost.heading), cost.unit);
         bars(&title, &rows, (cost.label, cost.factor(first)), &advice)
@@ -95,8 +108,8 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     Some(Screen {
         caption: caption(section, first),
         course: "the load while the benchmark starts a save",
-        table: table(&rows),
-        explanation: explanation(&rows),
+        table: table(&rows, &baseline),
+        explanation,
         intervals: Intervals::of(
             &rows,
             &advice,
@@ -106,6 +119,27 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         advice,
         rows,
     })
+}
+
+/// The name of the row for the recorded server's directives, if they are known.
+fn recorded_backend(section: &Section) -> Option<String> {
+    let value = |name| section.recorded_directives.get(name).map(String::as_str);
+    if value("appendonly")? == "no" {
+        return Some(
+            if value("save")?.is_empty() {
+                NONE
+            } else {
+                "rdb"
+            }
+            .to_owned(),
+        );
+    }
+    let format = match (value("disk"), value("aof-use-rdb-preamble")) {
+        (Some("direct"), _) => "direct",
+        (_, Some("no")) => "aof",
+        _ => "hybrid",
+    };
+    Some(format!("{format}-{}", value("appendfsync")?))
 }
 
 /// Why the rows allow no verdict, if they do not.
@@ -140,20 +174,6 @@ fn best_lead(row: &Row, other: &Row) -> Option<(&'static Cost, f64)> {
     leads.max_by(|(_, one), (_, other)| one.total_cmp(other))
 }
 
-/// The cheapest of the backends whose loss `suits`. Among equals it is `hybrid`, which is the server's default.
-fn cheapest(rows: &[Row], suits: impl Fn(f64) -> bool) -> Option<&Row> {
-    let mut suitable = Vec::from_iter(rows.iter().filter(|row| loss_of(row).is_some_and(&suits)));
-    suitable.sort_by_key(|row| !row.system.starts_with("hybrid"));
-    let better = |best, row| {
-        if best_lead(row, best).is_some() {
-            row
-        } else {
-            best
-        }
-    };
-    suitable.into_iter().reduce(better)
-}
-
 /// The lead for which `row` is worth its larger loss.
 fn benefit(row: &Row, safer: &Row) -> Option<&'static Cost> {
     let (cost, factor) = best_lead(row, safer)?;
@@ -166,68 +186,152 @@ fn benefit(row: &Row, safer: &Row) -> Option<&'static Cost> {
         .or((factor >= WORTH_A_LOSS).then_some(cost))
 }
 
-/// Recommends the usual loss of a second if that is worth it, and then says what a smaller or a larger loss would change.
-fn advice(section: &Section, rows: &[Row]) -> Advice {
-    let lossless = cheapest(rows, |loss| loss == 0.0);
-    let usual = cheapest(rows, |loss| loss > 0.0 && loss <= USUAL_LOSS_SECONDS);
-    let usual = usual.filter(|row| lossless.is_none_or(|safer| benefit(row, safer).is_some()));
-    let Some(first) = usual.or(lossless).or_else(|| cheapest(rows, |_| true)) else {
-        return Advice::without_verdict("No verdict: the loss of these backends is not known.");
-    };
+/// Chooses a backend for each loss that an application may be able to bear.
+struct Adviser<'a> {
+    section: &'a Section,
+    rows: &'a [Row],
+    baseline: &'a Baseline,
+}
 
-    let mut advice = Advice::default();
-    let mut recommend =
-        |row: &Row, text| advice.recommend(&row.system, text, directives(section, row));
-    let first_loss = loss_of(first).unwrap_or(0.0);
-    let promise = match first_loss {
-        0.0 => "It loses no write in a power failure.".to_owned(),
-        _ => format!(
-            "A power failure loses up to {} of writes.",
-            loss_text(first)
-        ),
-    };
-    recommend(first, format!("Use {}. {promise}", first.system));
+impl<'a> Adviser<'a> {
+    /// Begins with the usual loss of a second, and then says what a smaller or a larger loss would change.
+    fn advice(&self) -> Advice {
+        let usual = self.cheapest(self.losing(|loss| loss > 0.0 && loss <= USUAL_LOSS_SECONDS));
+        let lossless = self.cheapest(self.losing(|loss| loss == 0.0));
 
-    if let Some(safer) = lossless
-        && let Some(cost) = benefit(first, safer)
-    {
-        recommend(
-            safer,
-            format!(
-                "To lose none, use {}: its {}.",
-                safer.system,
-                cost.contrast(safer, first)
-            ),
-        );
+        let mut advice = Advice::default();
+        if let Some(row) = usual {
+            self.recommend(&mut advice, row, "");
+        }
+        if let Some(row) = lossless {
+            let price = usual.and_then(|usual| Some(benefit(usual, row)?.change(usual, row)));
+            let price = price.map(|change| format!(" That raises {change}."));
+            self.recommend(&mut advice, row, &price.unwrap_or_default());
+        }
+        self.add_larger_loss(&mut advice, usual.or(lossless));
+
+        if advice.choices.is_empty() {
+            return Advice::without_verdict("No verdict: the loss of these backends is not known.");
+        }
+
+        // A cache may do without persistence on purpose.
+        let is_kept = |row: &&Row| self.baseline.is(row) && row.system == NONE;
+        if let Some(row) = self.rows.iter().find(is_kept) {
+            let text = format!(
+                "If a restart may lose all data, {}.",
+                self.baseline.choose(row)
+            );
+            advice.recommend(NONE, text, owned(&["appendonly no", "save \"\""]));
+        }
+        advice
     }
 
-    let is_riskier =
-        |row: &&Row| loss_of(row).is_some_and(|loss| loss > first_loss.max(USUAL_LOSS_SECONDS));
-    let worth_it = rows
-        .iter()
-        .filter(is_riskier)
-        .filter(|row| benefit(row, first).is_some());
-    if let Some(riskier) = cheapest(&Vec::from_iter(worth_it.cloned()), |_| true)
-        && let Some(cost) = benefit(riskier, first)
-    {
-        let (loss, contrast) = (loss_text(riskier), cost.contrast(riskier, first));
-        recommend(
-            riskier,
-            format!(
-                "If you can lose {loss}, use {}: its {contrast}.",
-                riskier.system
-            ),
-        );
+    /// Recommends a backend that loses more than a second, unless it saves too little compared with the `safer` one.
+    fn add_larger_loss(&self, advice: &mut Advice, safer: Option<&Row>) {
+        let riskier = self.losing(|loss| loss > USUAL_LOSS_SECONDS);
+        let mut worth_it = riskier.clone();
+        worth_it.retain(|row| safer.is_none_or(|safer| benefit(row, safer).is_some()));
+
+        if let Some(row) = self.cheapest(worth_it) {
+            let saving = safer.and_then(|safer| Some(benefit(row, safer)?.change(safer, row)));
+            let saving = saving.map(|change| format!(" That lowers {change}."));
+            self.recommend(advice, row, &saving.unwrap_or_default());
+        } else if !riskier.is_empty() {
+            let names = Vec::from_iter(riskier.iter().map(|row| row.system.as_str()));
+            advice.conclusion.push(format!(
+                "Do not accept the larger loss of {}: this run shows no saving that is worth it.",
+                listed(&names, "or")
+            ));
+        }
     }
-    if advice
-        .conclusion
-        .iter()
-        .any(|text| text.contains("direct-"))
-    {
-        let caveat = "direct-always is experimental. The supported alternative is hybrid-always.";
-        advice.conclusion.push(caveat.to_owned());
+
+    /// Adds the line and the directives of `row`, and then mentions an experimental backend that would be cheaper.
+    fn recommend(&self, advice: &mut Advice, row: &Row, reason: &str) {
+        let need = match loss_of(row) {
+            Some(0.0) => "To lose nothing".to_owned(),
+            _ => format!("To lose at most {} of writes", loss_text(row)),
+        };
+        let occasion = if advice.choices.is_empty() {
+            " in a power failure"
+        } else {
+            ""
+        };
+        let mut text = format!("{need}{occasion}, {}", self.baseline.choose(row));
+        // The default rules save less often, unless the server is busy.
+        if matches!(Loss::of(row), Some(Loss::SinceSave(_))) {
+            text += &format!(
+                ", with a save every {} s",
+                row.scenario.number_of("period").ceil()
+            );
+        }
+        text += &format!(".{reason}");
+
+        let rivals = self.losing(|loss| Some(loss) == loss_of(row)).into_iter();
+        let mut experimental = rivals.filter(|rival| self.is_experimental(rival));
+        if self.is_experimental(row) {
+            text += " It is experimental.";
+        } else if let Some((rival, cost)) =
+            experimental.find_map(|rival| Some((rival, benefit(rival, row)?)))
+        {
+            let (name, heading, value) = (&rival.system, cost.heading, cost.text(rival));
+            text += &format!(" {name} lowers the {heading} to {value}, but is experimental.");
+        }
+        advice.recommend(&row.system, text, directives(self.section, row));
     }
-    advice
+
+    /// The backends whose loss in seconds `suits`.
+    fn losing(&self, suits: impl Fn(f64) -> bool) -> Vec<&'a Row> {
+        Vec::from_iter(
+            self.rows
+                .iter()
+                .filter(|row| loss_of(row).is_some_and(&suits)),
+        )
+    }
+
+    /// The baseline or else `hybrid`, which is the default format, unless another supported backend is notably cheaper.
+    fn cheapest(&self, mut rows: Vec<&'a Row>) -> Option<&'a Row> {
+        rows.sort_by_key(|row| {
+            let is_hybrid = row.system.starts_with("hybrid");
+            (
+                !self.baseline.is(row),
+                self.is_experimental(row),
+                !is_hybrid,
+            )
+        });
+        rows.into_iter().reduce(|best, row| {
+            let may_win = self.baseline.allows_change && !self.is_experimental(row);
+            if may_win && best_lead(row, best).is_some() {
+                row
+            } else {
+                best
+            }
+        })
+    }
+
+    fn is_experimental(&self, row: &Row) -> bool {
+        let lines = directives(self.section, row);
+        lines
+            .iter()
+            .any(|line| EXPERIMENTAL.contains(&line.as_str()))
+    }
+}
+
+/// Says which savings count.
+fn rule(rows: &[Row], baseline: &Baseline) -> String {
+    let least = measured_costs(rows)
+        .into_iter()
+        .map(|cost| format!("{} {}", cost.negligible, cost.unit));
+    let least = Vec::from_iter(least);
+    let least = listed(&Vec::from_iter(least.iter().map(String::as_str)), "or");
+    baseline.rule(
+        rows,
+        &format!("of a cost, and at least {least}. A larger loss must save a third"),
+    )
+}
+
+fn measured_costs(rows: &[Row]) -> Vec<&'static Cost> {
+    let is_measured = |cost: &&Cost| rows.iter().any(|row| cost.of(row).is_some());
+    COSTS.iter().filter(is_measured).collect()
 }
 
 /// The directives with which a server does what was measured.
@@ -271,15 +375,14 @@ fn caption(section: &Section, row: &Row) -> String {
     }
 }
 
-fn table(rows: &[Row]) -> Table {
-    let is_measured = |cost: &&Cost| rows.iter().any(|row| cost.of(row).is_some());
-    let costs = Vec::from_iter(COSTS.iter().filter(is_measured));
+fn table(rows: &[Row], baseline: &Baseline) -> Table {
+    let costs = measured_costs(rows);
     let mut header = vec!["", "can lose"];
     header.extend(costs.iter().map(|cost| cost.heading));
 
     let mut table = Table::new(&header);
     for row in rows {
-        let mut cells = vec![name_cell(row), loss_text(row)];
+        let mut cells = vec![baseline.marked(&name_cell(row)), loss_text(row)];
         cells.extend(costs.iter().map(|cost| cost.text(row)));
         table.row(cells);
     }
@@ -360,7 +463,7 @@ fn scaling(rows: &[Row]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{drifting, text_of};
+    use super::super::testing::{disturbed, drifting, recorded, text_in, text_of};
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
     use crate::record::row::row;
@@ -381,30 +484,99 @@ mod tests {
     }
 
     #[test]
-    fn a_larger_loss_is_recommended_only_for_a_certain_benefit_without_a_drawback() {
+    fn a_change_or_a_larger_loss_needs_a_certain_benefit_without_a_drawback() {
         let (second, minute) = (Loss::SinceSync(0.9), Loss::SinceSave(60.0));
-        let safe = "Use hybrid. It loses no write in a power failure.";
+        let safe = "To lose nothing in a power failure, use hybrid.";
+        let usual = "To lose at most 1 s of writes in a power failure, use other. To lose nothing, use hybrid.";
+        let refusal = format!(
+            "{safe} Do not accept the larger loss of other: this run shows no saving that is worth it."
+        );
         #[rustfmt::skip]
         let cases = [
-            (second, 10.0, 0.0, 50.0, "Use other. A power failure loses up to 1 s of writes. \
-                To lose none, use hybrid: its write latency is 450 us instead of 45 us."),
-            (minute, 100.0, 0.0, 5.0, &format!("{safe} If you can lose 60 s, use other: its disk writes are 5.0 MB/min instead of 50 MB/min.")),
-            (minute, 10.0, 0.0, 500.0, safe),
-            (second, 90.0, 0.0, 50.0, safe),
-            (second, 60.0, 0.9, 50.0, safe),
-            (Loss::Nothing, 90.0, 0.3, 50.0, safe),
-            (Loss::Nothing, 80.0, 0.0, 50.0, "Use other. It loses no write in a power failure."),
+            (second, 10.0, 0.0, 50.0, &*format!("{usual} That raises the write latency from 45 us to 450 us.")),
+            (second, 60.0, 0.9, 50.0, usual),
+            (minute, 100.0, 0.0, 5.0, &format!("{safe} To lose at most 60 s of writes, use other, with a save every 60 s. \
+                That lowers the disk writes from 50 MB/min to 5.0 MB/min.")),
+            (minute, 10.0, 0.0, 500.0, &refusal),
+            (minute, 90.0, 0.0, 50.0, &refusal),
+            (Loss::Nothing, 85.0, 0.3, 50.0, safe),
+            (Loss::Nothing, 93.0, 0.0, 50.0, safe),
+            (Loss::Nothing, 80.0, 0.0, 50.0, "To lose nothing in a power failure, use other."),
         ];
         for (loss, p50, noise, written, expected) in cases {
             let rows = [
                 backend("other", loss, p50, noise, written),
                 backend("hybrid", Loss::Nothing, 100.0, 0.0, 50.0),
             ];
-            assert_eq!(
-                advice(&Section::default(), &rows).conclusion.join(" "),
-                expected
-            );
+            let text = text_of(screen, &rows);
+            assert_eq!(text.split(" #").next(), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_few_megabytes_are_not_worth_a_minute_of_writes() {
+        let rows = [
+            backend("rdb", Loss::SinceSave(60.0), 50.0, 0.0, 0.1),
+            backend("hybrid-everysec", Loss::SinceSync(0.9), 50.0, 0.0, 3.0),
+        ];
+        let text = text_of(screen, &rows);
+        assert!(
+            text.contains("Do not accept") && text.contains("rdb (default)"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn the_present_setup_stays_among_equals_and_a_disturbed_run_changes_nothing() {
+        let rows = |p50| {
+            [("aof-everysec", p50), ("hybrid-everysec", 100.0)]
+                .map(|(name, p50)| backend(name, Loss::SinceSync(0.9), p50, 0.0, 50.0))
+        };
+        let section = recorded(&[
+            ("appendonly", "yes"),
+            ("appendfsync", "everysec"),
+            ("aof-use-rdb-preamble", "no"),
+        ]);
+        let text = text_in(section, screen, &rows(105.0));
+        for part in [
+            "keep aof-everysec, your present setup",
+            "aof-everysec (present)",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+
+        assert!(text_of(screen, &rows(50.0)).contains("use aof-everysec"));
+        assert!(text_in(disturbed(), screen, &rows(50.0)).contains("use hybrid-everysec"));
+    }
+
+    #[test]
+    fn a_server_without_persistence_may_stay_so() {
+        let mut rows = [("none", 50.0), ("hybrid", 100.0)]
+            .map(|(name, p50)| backend(name, Loss::Nothing, p50, 0.0, 50.0));
+        rows[0].settings.push("persistence=none".to_owned());
+        let text = text_in(
+            recorded(&[("appendonly", "no"), ("save", "")]),
+            screen,
+            &rows,
+        );
+        assert!(
+            text.contains("may lose all data, keep none, your present setup"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn an_experimental_backend_comes_second() {
+        let mut section = Section::default();
+        let disk = ("disk".to_owned(), "direct".to_owned());
+        section.settings.add("direct".to_owned(), [disk].into());
+        let rows = [("direct", 40.0), ("hybrid", 100.0)]
+            .map(|(name, p50)| backend(name, Loss::Nothing, p50, 0.0, 50.0));
+
+        let text = text_in(section, screen, &rows);
+        let expected =
+            "use hybrid. direct lowers the write latency to 180 us, but is experimental. # hybrid";
+        assert!(text.contains(expected), "{text}");
     }
 
     #[test]
@@ -421,8 +593,8 @@ mod tests {
                 .rows
                 .push(backend(&name, Loss::Nothing, p50, 0.0, 50.0));
         }
-        let directives = advice(&section, &section.rows).directives;
-        assert_eq!(directives[0], "backend-parameters mine.window=200");
+        let directives = screen(&section).unwrap().advice.directives;
+        assert_eq!(directives[1], "backend-parameters mine.window=200");
     }
 
     #[test]
@@ -431,12 +603,12 @@ mod tests {
             backend("rdb", Loss::SinceSave(60.0), 10.0, 0.0, 1.0),
             backend("hybrid", Loss::Nothing, 100.0, 0.0, 50.0),
         ];
-        assert!(text_of(screen, &rows).contains("use rdb"));
+        assert!(text_of(screen, &rows).contains("keep rdb, the default"));
 
         rows[0].note(NO_DATASET);
         let text = text_of(screen, &rows);
         assert!(
-            !text.contains("use rdb") && text.contains("no verdict on snapshots"),
+            !text.contains("# rdb") && text.contains("no verdict on snapshots"),
             "{text}"
         );
     }

@@ -1,14 +1,18 @@
 //! The screen of `pollers`: which poller to use, and which counter says why.
 
+use dovetail_backends::poller::{AUTO, STANDARD};
+
+use super::baseline::{Baseline, saves_enough};
 use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
 use super::{
     Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
 };
-use crate::benchmarks::pollers::{CONNECTIONS, Load, P50, P99, PER_WAKEUP, SYSCALLS};
+use crate::benchmarks::pollers::{Load, P50, P99, PER_WAKEUP, SYSCALLS};
 use crate::benchmarks::replay::{self, RECORDED_REQUESTS};
 use crate::benchmarks::requests::CPU;
 use crate::measure::{Ratio, Verdict};
 use crate::null::THREADS;
+use crate::plugins;
 use crate::record::{Row, Section, distinct};
 use crate::report::bars::Group;
 use crate::report::blocks::common_parameters;
@@ -17,11 +21,12 @@ use crate::server::Kind;
 
 /// Two counters count as different from this factor on.
 const NOTABLE: f64 = 1.2;
-/// From about this many connections per request, checking them costs as much as the request. Lesson 1 measures it.
-const LONG_SCAN: f64 = 100.0;
 
 /// The large chart has this many loads.
 const CHARTED_LOADS: usize = 2;
+
+/// The poller that `auto` takes wherever the system allows it. Its own name would keep a server from starting elsewhere.
+const PREFERRED: &str = "io_uring";
 
 const THREAD_PER_CONNECTION: &str = "thread per connection";
 const ABOUT_POLLERS: &str =
@@ -50,24 +55,20 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     let pollers = distinct(pollers.map(|row| row.system.as_str()));
 
     let flaw = rows.iter().find_map(|row| row.invalid.as_ref());
-    let mut advice = Advice::default();
-    match (flaw, conclusion(&loads, &pollers)) {
-        (Some(flaw), _) if replay::caption(section).is_some() => {
-            advice = Advice::without_verdict(format!("No verdict, because {flaw}."));
+    let baseline = baseline(section, &pollers);
+    let advice = match flaw {
+        Some(flaw) if replay::caption(section).is_some() => {
+            Advice::without_verdict(format!("No verdict, because {flaw}."))
         }
-        (_, None) => advice = Advice::without_verdict(TOO_FEW_ROUNDS),
-        (_, Some((best, text))) => {
-            let row = rows.iter().find(|row| row.system == best)?;
-            advice.recommend(best, text, directives_of(section, row, &["poller"]));
-        }
-    }
+        _ => advice(section, &loads, &baseline),
+    };
 
     let (caption, table, mut explanation) = match &loads[..] {
         [] => return None,
-        [only] => (only.caption(section), only.table(), only.legend()),
+        [only] => (only.caption(section), only.table(&baseline), only.legend()),
         _ => (
             format!("{ABOUT_POLLERS} Lower figures are better."),
-            summary(&loads, &all_systems),
+            summary(&loads, &all_systems, &baseline),
             Vec::new(),
         ),
     };
@@ -75,6 +76,10 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     if all_systems.contains(&THREAD_PER_CONNECTION) {
         explanation.push(ABOUT_THREADS.to_owned());
     }
+    explanation.push(baseline.rule(
+        &rows,
+        "under some load, and is not that much worse under another",
+    ));
 
     let reference = &advice.reference(&rows)?.system;
     Some(Screen {
@@ -119,104 +124,145 @@ fn by_load(section: &Section, rows: &[Row]) -> Vec<Results> {
         .collect()
 }
 
-/// Recommends the system whose largest certain loss is the smallest. A count of wins would hide one large loss.
-/// Among equals, the first one is the server's default.
-fn conclusion<'a>(loads: &[Results], systems: &[&'a str]) -> Option<(&'a str, String)> {
-    let ratios = |one: &str, other: &str| {
-        Vec::from_iter(loads.iter().filter_map(|results| results.ratio(one, other)))
+/// The poller of the recorded server if that names one, or else the one that `auto` takes.
+fn baseline(section: &Section, pollers: &[&str]) -> Baseline {
+    let default = if pollers.contains(&PREFERRED) {
+        PREFERRED
+    } else {
+        plugins::default_poller()
     };
-    let loss = |one: &str, other: &str| {
-        let losses = ratios(one, other)
-            .into_iter()
-            .filter(|ratio| ratio.verdict() == Verdict::Behind);
-        losses.max_by(|one, other| one.low.total_cmp(&other.low))
-    };
-    let worst_case = |one: &str| {
-        let losses = systems.iter().filter_map(|other| loss(one, other));
-        losses.map(|ratio| ratio.low).fold(1.0, f64::max)
-    };
-
-    // A system that has failed under some load cannot be recommended.
-    let mut complete = systems.to_vec();
-    complete.retain(|system| ratios(system, system).len() == loads.len());
-    complete.sort_by(|one, other| worst_case(one).total_cmp(&worst_case(other)));
-    let [first, _, ..] = complete[..] else {
-        return None;
-    };
-
-    let (mut leaders, mut behind) = (vec![first], Vec::new());
-    for &other in &complete[1..] {
-        let own_loss = loss(first, other).map_or(1.0, |ratio| ratio.estimate);
-        if loss(other, first).is_some_and(|ratio| ratio.low > own_loss) {
-            behind.push(other);
-        } else {
-            leaders.push(other);
-        }
-    }
-
-    let against = |other: &str| ratios(first, other);
-    let text = match leaders[1..] {
-        [] => win(first, behind[0], &against(behind[0])),
-        ref others if others.iter().any(|other| loss(first, other).is_some()) => format!(
-            "Use {first} or {}, depending on your load: `dovetail-bench record` lets you compare them on it.",
-            listed(others, "or")
-        ),
-        ref others => {
-            let mut ratios = others.iter().flat_map(|other| against(other));
-            let others = listed(others, "or");
-            if ratios.all(|ratio| ratio.verdict() == Verdict::Within) {
-                format!(
-                    "Use {first}, although {others} would do as well: the difference is below 5 %."
-                )
-            } else {
-                format!(
-                    "Use {first}: no other poller was certainly better. This run could not tell it from {others}."
-                )
-            }
-        }
-    };
-    Some((first, text))
-}
-
-/// The conclusion if `best` is ahead of all others. It has these `ratios` to the runner-up.
-fn win(best: &str, runner_up: &str, ratios: &[Ratio]) -> String {
-    if let [only] = ratios {
-        let percent = rounded(100.0 * (1.0 - only.estimate));
-        return format!("Use {best}. It did {percent} % better than the runner-up, {runner_up}.");
-    }
-
-    let count = |verdict| {
-        ratios
-            .iter()
-            .filter(|ratio| ratio.verdict() == verdict)
-            .count()
-    };
-    let [won, lost] = [Verdict::Ahead, Verdict::Behind].map(|verdict| match count(verdict) {
-        0 => "none".to_owned(),
-        some => some.to_string(),
-    });
-    let wins = ratios
-        .iter()
-        .filter(|ratio| ratio.verdict() == Verdict::Ahead);
-    let best_ratio = wins.map(|ratio| ratio.estimate).fold(1.0, f64::min);
-    let percent = rounded(100.0 * (1.0 - best_ratio));
-    format!(
-        "Use {best}. It beat the runner-up, {runner_up}, under {won} of {} loads, by up to {percent} %, and lost under {lost}. \
-         Any other difference between the two may be noise.",
-        ratios.len()
+    let recorded = section.recorded_directives.get("poller");
+    Baseline::new(
+        section,
+        recorded.filter(|name| *name != AUTO).cloned(),
+        default,
     )
 }
 
+/// Keeps the baseline, unless another poller is notably better under some load and notably worse under none.
+fn advice(section: &Section, loads: &[Results], baseline: &Baseline) -> Advice {
+    // A poller that has failed under some load cannot be recommended.
+    let is_complete = |row: &&Row| {
+        let has_ratio = |results: &Results| results.ratio(&row.system, &row.system).is_some();
+        !row.kind.is_null() && loads.iter().all(has_ratio)
+    };
+    let rows = loads.iter().take(1).flat_map(|results| &results.rows);
+    let mut rows = Vec::from_iter(rows.filter(is_complete));
+    rows.sort_by_key(|row| (scans(row), !baseline.is(row)));
+    let [first, _, ..] = rows[..] else {
+        return Advice::without_verdict(TOO_FEW_ROUNDS);
+    };
+
+    // A poller that scans may win a small test, and then slows down as the application grows.
+    let rivals = rows
+        .iter()
+        .filter(|row| baseline.allows_change && !scans(row));
+    let best = rivals.fold(first, |best, row| {
+        let wins = lead(loads, row, best).is_some() && lead(loads, best, row).is_none();
+        if wins { row } else { best }
+    });
+
+    let mut text = if is_taken_by_auto(best) {
+        let fallback = if has_poller(best, PREFERRED) {
+            format!(" here, and {STANDARD} where {PREFERRED} is denied, as in most containers")
+        } else {
+            " here".to_owned()
+        };
+        let is_default = baseline.is(best)
+            && section
+                .recorded_directives
+                .get("poller")
+                .is_none_or(|name| name == AUTO);
+        let choice = if is_default {
+            "Keep the default, `poller auto`"
+        } else {
+            "Use `poller auto`"
+        };
+        let with_settings = best.system.replacen(' ', " with ", 1);
+        format!("{choice}. It takes {with_settings}{fallback}.")
+    } else {
+        format!("{}.", crate::report::capital(&baseline.choose(best)))
+    };
+    if let Some((results, ratio)) = lead(loads, best, first) {
+        let percent = rounded(100.0 * (1.0 - ratio));
+        text += &format!(
+            " It did {percent} % better than {} ({}).",
+            first.system, results.name
+        );
+    }
+
+    let mut advice = Advice::default();
+    advice.recommend(&best.system, text, directives(section, best));
+    advice
+        .conclusion
+        .extend(warning_about_scans(loads, &rows, best));
+    advice
+}
+
+/// The load under which `row` saves the most compared with `other`, with their ratio. `None` unless that is worth a change.
+fn lead<'a>(loads: &'a [Results], row: &Row, other: &Row) -> Option<(&'a Results, f64)> {
+    let leads = loads.iter().filter_map(|results| {
+        let (row, other) = (results.row(&row.system)?, results.row(&other.system)?);
+        let ratio = cost_ratio(row, other, results.judged_by())?;
+        saves_enough(row, other, results.judged_by()).then_some((results, ratio.estimate))
+    });
+    leads.min_by(|(_, one), (_, other)| one.total_cmp(other))
+}
+
+/// The lesson of this benchmark, with the largest loss of a poller that scans, if the run has shown one.
+fn warning_about_scans(loads: &[Results], rows: &[&Row], best: &Row) -> Option<String> {
+    let scanning = Vec::from_iter(rows.iter().filter(|row| scans(row) && !scans(best)));
+    scanning.first()?;
+    let mut text = "Avoid poll and select with many connections: the kernel checks all of them each time that the server waits."
+        .to_owned();
+
+    let losses = scanning
+        .iter()
+        .filter_map(|row| Some((row, lead(loads, best, row)?)));
+    if let Some((row, (results, ratio))) =
+        losses.min_by(|(_, (_, one)), (_, (_, other))| one.total_cmp(other))
+    {
+        let (name, times) = (&row.system, rounded(ratio.recip()));
+        let cost = heading(results.judged_by());
+        text += &format!(
+            " With {name}, the {cost} was {times} times as high ({}).",
+            results.name
+        );
+    }
+    Some(text)
+}
+
+fn has_poller(row: &Row, name: &str) -> bool {
+    matches!(&row.kind, Kind::Dovetail(poller) if poller == name)
+}
+
+fn is_taken_by_auto(row: &Row) -> bool {
+    has_poller(row, PREFERRED) || has_poller(row, plugins::default_poller())
+}
+
+fn directives(section: &Section, row: &Row) -> Vec<String> {
+    let mut lines = directives_of(section, row, &["poller"]);
+    if is_taken_by_auto(row) {
+        lines.retain(|line| !line.starts_with("poller "));
+        lines.insert(0, format!("poller {AUTO}"));
+    }
+    lines
+}
+
 /// A line for each load, and a column for each system. The loads of each deciding metric have a heading.
-fn summary(loads: &[Results], systems: &[&str]) -> Table {
+fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline) -> Table {
     let mut table = Table { rows: Vec::new() };
     for label in distinct(loads.iter().map(Results::judged_by)) {
         if !table.rows.is_empty() {
             table.row(Vec::new());
         }
-        table.row(crate::parameters::owned(
-            &[&[heading(label)], systems].concat(),
-        ));
+        let names = systems.iter().map(|system| baseline.marked(system));
+        table.row(
+            [heading(label).to_owned()]
+                .into_iter()
+                .chain(names)
+                .collect(),
+        );
 
         for results in loads.iter().filter(|results| results.judged_by() == label) {
             let cell = |system: &&str| match results.row(system) {
@@ -311,7 +357,7 @@ impl Results {
     }
 
     /// A line for each system.
-    fn table(&self) -> Table {
+    fn table(&self, baseline: &Baseline) -> Table {
         let share_of_core =
             |row: &Row| Some(row.value_of(CPU)? * row.value_of(RECORDED_REQUESTS)? / 1e4);
         let second = if self.load.is_some() {
@@ -329,7 +375,7 @@ impl Results {
         ]);
         for row in &self.rows {
             table.row(vec![
-                name_cell(row),
+                baseline.marked(&name_cell(row)),
                 with_unit(row.value_of(CPU), "us"),
                 match self.load {
                     Some(_) => with_unit(row.value_of(P99), "us"),
@@ -363,7 +409,8 @@ impl Results {
 
     /// The counter that is most likely to explain why `system` is behind. It must set it apart from each system that is not behind.
     fn reason(&self, system: &str) -> Option<String> {
-        let (row, ranking) = (self.row(system)?, self.ranking()?);
+        // The conclusion says why a poller that scans is behind.
+        let (row, ranking) = (self.row(system).filter(|row| !scans(row))?, self.ranking()?);
         let others = ranking
             .others
             .iter()
@@ -389,15 +436,6 @@ impl Results {
         let is_higher = |own, other| own > NOTABLE * other;
         let is_lower = |own, other| other > NOTABLE * own;
 
-        let of_load = self.load.map(|load| f64::from(load.connections));
-        let connections = row.value_of(CONNECTIONS).or(of_load)?;
-        let batch = row.value_of(PER_WAKEUP)?;
-        if scans(row) && !leaders.iter().copied().any(scans) && connections / batch >= LONG_SCAN {
-            return Some(format!(
-                "the kernel checks all {connections} connections each time that the server waits"
-            ));
-        }
-
         if self.judged_by() == P99 {
             let (own, best) = differs(PER_WAKEUP, is_higher)?;
             return Some(format!(
@@ -419,22 +457,23 @@ impl Results {
 
 /// Whether the poller passes all its connections to the kernel at each wait.
 fn scans(row: &Row) -> bool {
-    matches!(&row.kind, Kind::Dovetail(poller) if poller == "poll" || poller == "select")
+    has_poller(row, "poll") || has_poller(row, "select")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{drifting, text_of};
+    use super::super::testing::{disturbed, drifting, recorded, text_in};
     use super::*;
     use crate::record::row::row;
 
     /// A load, a poller, its relative CPU time, the noise of that, and its system calls.
     type Measured = (&'static str, &'static str, f64, f64, f64);
 
-    const EPOLL: Measured = ("busy", "epoll", 1.0, 0.0, 3.0);
+    const RING: Measured = ("busy", "io_uring", 1.0, 0.0, 1.0);
+    const KEEP: &str = "Keep the default, `poller auto`. It takes io_uring here, and epoll where io_uring is denied";
 
     /// The screen on one line, for a machine whose speed drifts.
-    fn text(rounds: u32, measured: &[Measured]) -> String {
+    fn text(section: Section, rounds: u32, measured: &[Measured]) -> String {
         let rows = measured.iter().map(|&(load, poller, cost, noise, calls)| {
             let values = drifting(rounds, cost, noise);
             let mut row = row(&format!("load={load}"), poller, CPU, &values);
@@ -442,36 +481,55 @@ mod tests {
             row.detail(PER_WAKEUP, 1.0);
             row
         });
-        text_of(screen, &Vec::from_iter(rows))
+        text_in(section, screen, &Vec::from_iter(rows))
     }
 
     #[test]
     fn conclusion_and_reason_follow_the_figures() {
-        let idle = ("idle", "epoll", 1.0, 0.0, 3.0);
+        let idle = ("idle", "io_uring", 1.0, 0.0, 1.0);
         #[rustfmt::skip]
-        let cases: [(&[Measured], _, _); 9] = [
-            (&[("busy", "ring", 0.9, 0.0, 1.0), ("busy", "poll", 1.2, 0.0, 3.0), ("busy", "select", 1.3, 0.0, 3.0)],
-                "Use ring. It did 10 % better than the runner-up, epoll.", "With epoll, the server makes"),
-            (&[("busy", "select", 1.2, 0.02, 3.0)], "Use epoll.", "CPU time decides"),
-            (&[("busy", "ring", 0.9, 0.02, 1.0)], "Use ring.", "3.0 system calls per request, against 1.0"),
-            (&[("busy", "ring", 0.99, 0.02, 1.0)], "Use epoll, although ring", "below 5 %"),
-            (&[("busy", "ring", 0.9, 0.3, 1.0)], "Use epoll: no other poller was certainly better", "could not tell it from ring"),
-            (&[("busy", "ring", 0.99, 0.0, 1.0), ("busy", "select", 1.5, 0.0, 2.9)], "Use epoll, although ring", "select"),
-            (&[("busy", "poll", 0.9, 0.0, 3.0), idle, ("idle", "poll", 9.0, 0.0, 3.0)], "Use epoll.", "all 901 connections"),
-            (&[("busy", "poll", 1.5, 0.0, 3.0), idle, ("idle", "poll", 1.0, 0.0, 3.0)], "Use epoll.", "%, and lost under none"),
-            (&[("busy", "ring", 0.8, 0.05, 3.0), idle, ("idle", "ring", 1.25, 0.05, 3.0)], "Use ", "depending on your load"),
+        let cases: [(&[Measured], _, _); 8] = [
+            (&[("busy", "epoll", 1.2, 0.02, 3.0)], KEEP, "3.0 system calls per request, against 1.0"),
+            (&[("busy", "epoll", 0.93, 0.0, 3.0)], KEEP, "# io_uring poller auto"),
+            (&[("busy", "epoll", 0.85, 0.4, 3.0)], KEEP, "io_uring (default)"),
+            (&[("busy", "select", 0.5, 0.0, 3.0)], KEEP, "Avoid poll and select"),
+            (&[("busy", "mine", 0.8, 0.0, 1.0)], "Use mine. It did 20 % better than io_uring (50 busy clients).", "# mine"),
+            (&[("busy", "mine", 0.8, 0.0, 1.0), idle, ("idle", "mine", 1.25, 0.0, 1.0)], KEEP, "saves 10 %"),
+            (&[("busy", "mine", 0.8, 0.0, 1.0), idle], "No verdict", "mine"),
+            (&[("busy", "poll", 0.9, 0.0, 3.0), idle, ("idle", "poll", 9.0, 0.0, 3.0)], KEEP,
+                "With poll, the server CPU time per request was 9.0 times as high (1 client among 900 idle ones)."),
         ];
         for (others, start, part) in cases {
-            let text = text(10, &[&[EPOLL], others].concat());
+            let text = text(Section::default(), 10, &[&[RING], others].concat());
             assert!(text.starts_with(start) && text.contains(part), "{text}");
         }
     }
 
     #[test]
+    fn a_disturbed_run_keeps_the_default_and_a_small_gain_the_present_poller() {
+        let busy = text(disturbed(), 10, &[RING, ("busy", "mine", 0.5, 0.0, 1.0)]);
+        assert!(busy.starts_with(KEEP), "{busy}");
+
+        let with_mine = |cost| {
+            text(
+                recorded(&[("poller", "mine")]),
+                10,
+                &[RING, ("busy", "mine", cost, 0.0, 1.0)],
+            )
+        };
+        assert!(with_mine(1.03).starts_with("Keep mine, your present setup."));
+        assert!(with_mine(1.5).contains("# io_uring poller auto"));
+    }
+
+    #[test]
     fn few_rounds_or_one_poller_give_no_verdict() {
         for text in [
-            text(4, &[EPOLL, ("busy", "poll", 9.0, 0.0, 3.0)]),
-            text(5, &[EPOLL]),
+            text(
+                Section::default(),
+                4,
+                &[RING, ("busy", "poll", 9.0, 0.0, 3.0)],
+            ),
+            text(Section::default(), 5, &[RING]),
         ] {
             assert!(text.starts_with(TOO_FEW_ROUNDS), "{text}");
         }

@@ -28,7 +28,7 @@ pub(super) fn is_ahead(row: &Row, other: &Row, label: &str) -> bool {
     cost_ratio(row, other, label).is_some_and(is_notable)
 }
 
-/// The bars of the metric `label`, multiplied by `factor`. Those of the recommended systems have a colour.
+/// The bars of the cost `label`, multiplied by `factor`, from the lowest on. Those of the recommended systems have a colour.
 pub(super) fn bars(
     title: &str,
     rows: &[Row],
@@ -36,19 +36,20 @@ pub(super) fn bars(
     advice: &Advice,
 ) -> Group {
     let bar = |row: &Row| {
-        let values = &row.metric(label).filter(|_| row.invalid.is_none())?.values;
-        Some(Bar::of_rounds(
+        let value = row.value_of(label).filter(|_| row.invalid.is_none())?;
+        Some(Bar::plain(
             &row.system,
-            values,
-            factor,
+            factor * value,
             advice.is_choice(row),
         ))
     };
+    let mut bars = Vec::from_iter(rows.iter().filter_map(bar));
+    bars.sort_by(|one, other| one.value.total_cmp(&other.value));
     Group {
         title: title.to_owned(),
-        note: String::new(),
+        note: "lower is better".to_owned(),
         scale: None,
-        bars: rows.iter().filter_map(bar).collect(),
+        bars,
     }
 }
 

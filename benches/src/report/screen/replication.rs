@@ -1,17 +1,17 @@
-//! The screen of `replication`: which mode keeps every write, what that costs, and what the faster modes lose.
+//! The screen of `replication`: the mode for each failure that a write must survive, and what that costs.
 //!
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
+use super::baseline::{Baseline, WORTH_A_CHANGE_PERCENT, saves_enough};
 use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
-use super::{Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names};
+use super::{Advice, Screen, directives_of, figure, listed, name_cell, with_short_names};
 use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
     LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, UNDELAYED,
 };
-use crate::measure::Verdict;
 use crate::parameters::Scenario;
-use crate::plugins::{LEASE, LOG, WAIT};
+use crate::plugins::{DURABLE, LEASE, LOG, WAIT};
 use crate::record::{Row, Section, distinct};
 use crate::report::Table;
 use crate::server::Kind;
@@ -22,11 +22,13 @@ const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", L
 /// The lag comes from the benchmark's own writes, so a recording has none.
 const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 
-/// The factor by which the average request must be faster, if that is not certain by itself.
-const NOTABLE_GAIN: f64 = 1.15;
+const WITHOUT_DURABLE: &str = "These setups have no AOF, so a power failure of all servers loses acknowledged writes. \
+    The mode durable prevents that, but this run has no valid result for it.";
+const ABOUT_HOSTS: &str = "In the directives, HOST1 and the like stand for your servers. On separate machines, they also need a \
+    password: see docs/operations/failover.md.";
 
 /// When each mode acknowledges a write.
-const MODES: [(&str, &str); 6] = [
+const MODES: [(&str, &str); 7] = [
     ("async", "async replies before any replica has the write"),
     (
         "quorum",
@@ -37,19 +39,16 @@ const MODES: [(&str, &str); 6] = [
         LEASE,
         "lease is quorum, but trusts the clocks so that most reads need not wait",
     ),
+    (
+        DURABLE,
+        "durable is quorum with an fsync of each write and with elections. Only it has an AOF here",
+    ),
     (WAIT, "wait is async with the command WAIT after each write"),
     (
         LOG,
         "log is async through a message broker, for many or distant readers",
     ),
 ];
-
-/// The modes for the two needs.
-#[derive(Clone, Copy)]
-struct Choice<'a> {
-    safe: Option<&'a Row>,
-    fast: Option<&'a Row>,
-}
 
 pub(super) fn screen(section: &Section) -> Option<Screen> {
     let [scenario] = distinct(section.rows.iter().map(|row| &row.scenario))[..] else {
@@ -61,12 +60,11 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     }
 
     let rows = with_short_names(section, "ack");
-    let candidates = rows.iter().filter(|row| is_candidate(row));
-    let choice = Choice {
-        safe: best(candidates.clone().filter(|row| is_safe(row)), "quorum"),
-        fast: best(candidates.filter(|row| !is_safe(row)), "async"),
-    };
-    let advice = advice(section, &rows, choice);
+    let baseline = Baseline::new(section, recorded_mode(section), "async");
+    let advice = advice(section, &rows, &baseline);
+    let mut explanation = explanation(&rows);
+    explanation.push(baseline.rule(&rows, "of the latency"));
+    explanation.extend((!advice.choices.is_empty()).then(|| ABOUT_HOSTS.to_owned()));
 
     let mut columns = match scenario.given(WORKLOAD.name) {
         Some(_) => RECORDED_COLUMNS.to_vec(),
@@ -84,9 +82,9 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     };
     Some(Screen {
         caption: caption(section, scenario),
-        course: "the benchmark's own writes around the failure. It promotes a replica at once, without an election, and that server has no replicas to wait for",
-        table: table(&rows, &columns),
-        explanation: explanation(&rows),
+        course: "",
+        table: table(&rows, &columns, &baseline),
+        explanation,
         intervals: Intervals::of(&rows, &advice, &columns),
         chart: chart
             .iter()
@@ -95,6 +93,19 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         advice,
         rows,
     })
+}
+
+/// The name of the row for the recorded server's directives, if they are known.
+fn recorded_mode(section: &Section) -> Option<String> {
+    let value = |name| section.recorded_directives.get(name).map(String::as_str);
+    let is_durable = value("appendonly") == Some("yes") && value("appendfsync") == Some("always");
+    let has_lease = value("quorum-lease-ms").is_some_and(|length| length != "0");
+    let mode = match value("replication-mode")? {
+        "quorum" if is_durable => DURABLE,
+        "quorum" if has_lease => LEASE,
+        mode => mode,
+    };
+    Some(mode.to_owned())
 }
 
 fn has_ack(row: &Row, ack: &str) -> bool {
@@ -116,31 +127,39 @@ fn mean_loss(row: &Row) -> Option<f64> {
     Some(losses.iter().sum::<f64>() / losses.len() as f64)
 }
 
-/// The figure in which `row` is certainly faster than `other`. For a recording, the mix of its reads and writes must gain too.
+/// The figure in which `row` is notably faster than `other`. For a recording, the mix of its reads and writes must gain too.
 fn gain(row: &Row, other: &Row) -> Option<&'static str> {
     // A single stall can spoil the mean of a round, so the medians may supply the certainty.
-    let labels: &[_] = match cost_ratio(other, row, MEAN_LATENCY) {
-        Some(_) if is_ahead(row, other, MEAN_LATENCY) => return Some(MEAN_LATENCY),
-        Some(mix) if mix.estimate < NOTABLE_GAIN => return None,
+    let labels: &[_] = match cost_ratio(row, other, MEAN_LATENCY) {
+        Some(_) if saves_enough(row, other, MEAN_LATENCY) => return Some(MEAN_LATENCY),
+        Some(mix) if 100.0 * (1.0 - mix.estimate) < WORTH_A_CHANGE_PERCENT => return None,
         _ => &[LATENCY, READ_LATENCY],
     };
-    let loses = labels.iter().any(|label| is_ahead(other, row, label));
+    let loses = labels.iter().any(|label| saves_enough(other, row, label));
     labels
         .iter()
         .copied()
-        .find(|label| !loses && is_ahead(row, other, label))
+        .find(|label| !loses && saves_enough(row, other, label))
 }
 
-/// The `usual` mode, unless another one is faster, and neither lags nor loses more.
-fn best<'a>(rows: impl Iterator<Item = &'a Row>, usual: &str) -> Option<&'a Row> {
-    let mut rows = Vec::from_iter(rows);
-    rows.sort_by_key(|row| !has_ack(row, usual));
+/// Of the rows that meet a need: the baseline or else the `usual` mode, unless another is faster, and neither lags nor loses more.
+fn best<'a>(
+    rows: &'a [Row],
+    meets_need: impl Fn(&Row) -> bool,
+    usual: &str,
+    baseline: &Baseline,
+) -> Option<&'a Row> {
+    let mut rows = Vec::from_iter(
+        rows.iter()
+            .filter(|row| is_candidate(row) && meets_need(row)),
+    );
+    rows.sort_by_key(|row| (!baseline.is(row), !has_ack(row, usual)));
     rows.into_iter().reduce(|best, row| {
         let mut costs = [LAG, LOST].into_iter();
         // `all` is behind in availability, which is not measured here.
         let loses =
             has_ack(row, "all") || (!is_safe(row) && costs.any(|label| is_ahead(best, row, label)));
-        if gain(row, best).is_some() && !loses {
+        if baseline.allows_change && gain(row, best).is_some() && !loses {
             row
         } else {
             best
@@ -148,7 +167,7 @@ fn best<'a>(rows: impl Iterator<Item = &'a Row>, usual: &str) -> Option<&'a Row>
     })
 }
 
-/// Such as "a read takes 0.1 ms instead of 2.3".
+/// Such as "a read takes 0.1 ms instead of 2.3 ms".
 fn contrast(row: &Row, other: &Row, label: &str) -> String {
     let request = match label {
         MEAN_LATENCY => "an average request",
@@ -156,76 +175,110 @@ fn contrast(row: &Row, other: &Row, label: &str) -> String {
         _ => "a write",
     };
     format!(
-        "{request} takes {} ms instead of {}",
+        "{request} takes {} ms instead of {} ms",
         figure(row, label),
         figure(other, label)
     )
 }
 
-fn advice(section: &Section, rows: &[Row], choice: Choice<'_>) -> Advice {
-    // The invalid mode might have been the right one.
-    if rows.iter().any(|row| row.invalid.is_some()) {
+/// A line for each need, from the strongest guarantee to the weakest.
+fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
+    let is_durable = |row: &Row| has_ack(row, DURABLE);
+    // The invalid mode might have been the right one. A disk that is too slow for durable says nothing about the others.
+    if rows
+        .iter()
+        .any(|row| row.invalid.is_some() && !is_durable(row))
+    {
         return Advice::without_verdict(
             "No verdict: some results are invalid, for the reasons below.",
         );
     }
-    let Some(safe) = choice.safe else {
-        return Advice::without_verdict(match choice.fast {
+    let durable = best(
+        rows,
+        |row| is_safe(row) && is_durable(row),
+        DURABLE,
+        baseline,
+    );
+    let safe = best(
+        rows,
+        |row| is_safe(row) && !is_durable(row),
+        "quorum",
+        baseline,
+    );
+    let fast = best(
+        rows,
+        |row| !is_safe(row) && !is_durable(row),
+        "async",
+        baseline,
+    );
+    let Some(safer) = safe.or(durable) else {
+        return Advice::without_verdict(match fast {
             Some(_) => "None of these modes guarantees that an acknowledged write survives.",
             None => TOO_FEW_ROUNDS,
         });
     };
 
     let mut advice = Advice::default();
-    let text = format!("Use {} if no acknowledged write may be lost.", safe.system);
-    advice.recommend(&safe.system, text, directives(section, safe));
-    if let Some(quorum) = rows.iter().find(|row| has_ack(row, "quorum"))
-        && let Some(label) = gain(safe, quorum)
-    {
-        let mut text = format!(
-            "It is faster than quorum: {}.",
-            contrast(safe, quorum, label)
+    let mut recommend = |row: &Row, need: &str, remarks: String| {
+        let text = format!("{need}, {}.{remarks}", baseline.choose(row));
+        advice.recommend(&row.system, text, directives(section, row));
+    };
+    if let Some(row) = durable {
+        let need = "To lose no acknowledged write, even if all servers lose power";
+        recommend(
+            row,
+            need,
+            " The quorum-members replace a failed primary by themselves.".to_owned(),
         );
-        if has_ack(safe, LEASE) {
-            text += " It needs clocks that run at a steady rate.";
-        }
-        advice.conclusion.push(text);
     }
-
-    let Some(fast) = choice.fast else {
-        return advice;
-    };
-    let name = &fast.system;
-    let label = if fast.metric(MEAN_LATENCY).is_some() {
-        MEAN_LATENCY
-    } else {
-        LATENCY
-    };
-    match cost_ratio(fast, safe, label).map(crate::measure::Ratio::verdict) {
-        Some(Verdict::Ahead) => {
-            let risk = match mean_loss(fast) {
-                Some(0.0) => "nothing guarantees that a write survives a failure".to_owned(),
-                _ => format!("a failure of the primary loses {}", loss(fast)),
-            };
-            let text = format!(
-                "Use {name} if speed matters more: {}, but {risk}.",
-                contrast(fast, safe, label)
-            );
-            advice.recommend(name, text, directives(section, fast));
+    if let Some(row) = safe {
+        let quorum = rows.iter().find(|row| has_ack(row, "quorum"));
+        let mut remarks = durable.map_or_else(String::new, |durable| advantage(row, durable));
+        remarks += &quorum.map_or_else(String::new, |quorum| advantage(row, quorum));
+        if has_ack(row, LEASE) {
+            remarks += " It needs clocks that run at a steady rate.";
         }
-        _ => advice
-            .conclusion
-            .push(format!("This run did not show that {name} is any faster.")),
+        remarks += " You must fail over by hand, because Sentinel does not manage this mode.";
+        recommend(
+            row,
+            "If only one server fails at a time, and no write may be lost",
+            remarks,
+        );
+    }
+    if let Some(row) = fast {
+        let risk = match mean_loss(row) {
+            Some(0.0) => " Nothing guarantees that a write survives.".to_owned(),
+            _ => format!(" The failure here lost {}.", loss(row)),
+        };
+        recommend(
+            row,
+            "If a failover may lose the latest writes",
+            advantage(row, safer) + &risk,
+        );
+    }
+    if durable.is_none() {
+        advice.conclusion.push(WITHOUT_DURABLE.to_owned());
     }
     advice
+}
+
+/// A sentence on how much faster `row` is than `other`, after a space. Empty unless that is certain and notable.
+fn advantage(row: &Row, other: &Row) -> String {
+    gain(row, other).map_or_else(String::new, |label| {
+        format!(
+            " Compared with {}, {}.",
+            other.system,
+            contrast(row, other, label)
+        )
+    })
 }
 
 fn directives(section: &Section, row: &Row) -> Vec<String> {
     let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
     let selecting = mode.map(|mode| ack::directives(mode, row.scenario.usize_of("replicas")));
     [
-        selecting.unwrap_or_default(),
         directives_of(section, row, &[]),
+        selecting.unwrap_or_default(),
     ]
     .concat()
 }
@@ -249,23 +302,21 @@ fn loss(row: &Row) -> String {
         None => "-".to_owned(),
         Some(0.0) => "nothing".to_owned(),
         Some(writes) if row.scenario.given(WORKLOAD.name).is_some() => {
-            format!("{} ms of writes", rounded(milliseconds(writes)))
+            format!("the last {} ms", milliseconds(writes).ceil())
         }
         Some(..1.5) => "about 1 write".to_owned(),
         Some(writes) => format!("about {writes:.0} writes"),
     }
 }
 
-fn table(rows: &[Row], columns: &[(&str, &str)]) -> Table {
-    let mut header = vec![""];
+fn table(rows: &[Row], columns: &[(&str, &str)], baseline: &Baseline) -> Table {
+    let mut header = vec!["", "the failure lost"];
     header.extend(columns.iter().map(|(heading, _)| *heading));
-    header.push("the failure lost");
 
     let mut table = Table::new(&header);
     for row in rows {
-        let mut cells = vec![name_cell(row)];
+        let mut cells = vec![baseline.marked(&name_cell(row)), loss(row)];
         cells.extend(columns.iter().map(|(_, label)| figure(row, label)));
-        cells.push(loss(row));
         table.row(cells);
     }
     table
@@ -312,7 +363,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::text_of;
+    use super::super::testing::{disturbed, recorded, text_in, text_of};
     use super::*;
     use crate::record::row::row;
 
@@ -329,7 +380,7 @@ mod tests {
             for (label, value) in [LATENCY, READ_LATENCY, LAG, LOST].into_iter().zip(values) {
                 (0..8).for_each(|_| row.lower_is_better(label, value));
             }
-            if ["quorum", "all", LEASE].contains(&ack) {
+            if ["quorum", "all", LEASE, DURABLE].contains(&ack) {
                 row.note(LINEARIZABLE);
             }
             row
@@ -341,13 +392,15 @@ mod tests {
     fn conclusion_and_reason_follow_the_figures() {
         #[rustfmt::skip]
         let cases = [
-            (("all", [1.8, 2.0, 1.0, 0.0]), "Use quorum", "a write takes 0.10 ms instead of 2.0, but a failure of the primary loses about 2 writes"),
-            ((LEASE, [2.0, 2.0, 1.0, 0.0]), "Use quorum", "# For async instead: replication-mode async"),
-            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "replication-mode quorum replication-copies 3 quorum-lease-ms 500"),
-            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "Use lease", "a read takes 0.10 ms instead of 2.0. It needs clocks"),
-            (("wait", [1.5, 0.1, 1.0, 0.0]), "Use quorum", "wait lost nothing here, but without a guarantee"),
-            ((LOG, [0.05, 0.1, 5.0, 7.0]), "Use async", "log ran with an emulated broker"),
-            (("mine", [0.05, 0.1, 1.0, 2.0]), "Use mine", "a write takes 0.050 ms"),
+            (("all", [1.5, 2.0, 1.0, 0.0]), "use quorum", "keep async, the default. Compared with quorum, a write takes 0.10 ms instead of 2.0 ms. \
+                The failure here lost about 2 writes."),
+            ((LEASE, [2.0, 1.85, 1.0, 0.0]), "use quorum", "These setups have no AOF"),
+            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "use lease", "replication-mode quorum replication-copies 3 quorum-lease-ms 500"),
+            ((LEASE, [2.0, 0.1, 1.0, 0.0]), "use lease", "a read takes 0.10 ms instead of 2.0 ms. It needs clocks"),
+            ((DURABLE, [3.0, 2.0, 1.0, 0.0]), "lose power, use durable", "HOST3:6379 appendonly yes appendfsync always # quorum"),
+            (("wait", [1.5, 0.1, 1.0, 0.0]), "use quorum", "wait lost nothing here, but without a guarantee"),
+            ((LOG, [0.05, 0.1, 5.0, 7.0]), "keep async", "log ran with an emulated broker"),
+            (("mine", [0.05, 0.1, 1.0, 2.0]), "use mine", "a write takes 0.050 ms"),
         ];
         for (third, advice, part) in cases {
             let text = text_of(screen, &rows(&[third, ASYNC, QUORUM]));
@@ -356,13 +409,38 @@ mod tests {
     }
 
     #[test]
+    fn the_present_mode_stays_among_equals_and_a_disturbed_run_changes_nothing() {
+        let section = recorded(&[("replication-mode", "quorum"), ("quorum-lease-ms", "500")]);
+        let text = text_in(section, screen, &rows(&[QUORUM, (LEASE, QUORUM.1)]));
+        assert!(text.contains("keep lease, your present setup"), "{text}");
+
+        let text = text_in(
+            disturbed(),
+            screen,
+            &rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]),
+        );
+        assert!(text.contains("use quorum"), "{text}");
+    }
+
+    #[test]
+    fn a_slow_disk_withholds_only_the_durable_shard() {
+        let mut rows = rows(&[(DURABLE, QUORUM.1), QUORUM]);
+        rows[0].invalidate("the offered load was not sustained");
+        let text = text_of(screen, &rows);
+        assert!(
+            text.starts_with("If only one server fails") && text.contains("no AOF"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn mix_of_a_recording_decides_on_the_lease() {
-        for (mean, advice) in [(2.0, "Use quorum"), (0.5, "Use lease")] {
+        for (mean, advice) in [(2.0, "use quorum"), (0.5, "use lease")] {
             let mut rows = rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]);
             for (row, mean) in rows.iter_mut().zip([2.0, mean]) {
                 (0..8).for_each(|_| row.lower_is_better(MEAN_LATENCY, mean));
             }
-            assert!(text_of(screen, &rows).starts_with(advice));
+            assert!(text_of(screen, &rows).contains(advice));
         }
     }
 
@@ -374,7 +452,7 @@ mod tests {
             rows[1].lower_is_better(MEAN_LATENCY, lease);
         }
         let text = text_of(screen, &rows);
-        assert!(text.starts_with("Use lease"), "{text}");
+        assert!(text.contains("use lease"), "{text}");
         assert!(text.contains("a read takes 0.10 ms"), "{text}");
     }
 
@@ -382,11 +460,11 @@ mod tests {
     fn one_loss_noise_or_an_unfaithful_replay_prevent_the_advice() {
         let mut lossy = rows(&[ASYNC, QUORUM]);
         lossy[1].lower_is_better(LOST, 1.0);
-        assert!(!text_of(screen, &lossy).contains("Use "));
+        assert!(!text_of(screen, &lossy).contains("use quorum"));
 
         let mut noisy = rows(&[ASYNC, QUORUM]);
         noisy[0].metrics[0].values[..3].fill(9.0);
-        assert!(text_of(screen, &noisy).contains("did not show that async is any faster"));
+        assert!(!text_of(screen, &noisy).contains("a write takes"));
 
         noisy[0].invalidate("the replay is not faithful");
         assert!(text_of(screen, &noisy).starts_with("No verdict: some results are invalid"));
