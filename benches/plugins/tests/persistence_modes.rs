@@ -187,3 +187,39 @@ fn aof_of_a_recording_is_charged_only_the_rewrites_that_its_growth_causes() {
     // Both are 0 in a directory that is in memory.
     assert!(hybrid <= rdb / 4.0, "{hybrid} and {rdb}");
 }
+
+#[test]
+fn each_backend_starts_with_the_keys_of_a_recording() {
+    let folder = TempDir::new().unwrap();
+    // A request fails unless the copy of `early` follows the RPUSH. The last mark checks the number of keys.
+    let mut lines = vec![
+        r#"1.000000 [0 recorder] "ECHO" "\"copy\"""#.to_owned(),
+        r#"1.000000 [0 a] "RPUSH" "early" "x""#.to_owned(),
+        r#"1.000000 [0 recorder] "SET" "early" "1""#.to_owned(),
+    ];
+    let copy = |key| {
+        format!(
+            r#"1.000000 [{} recorder] "SET" "key:{key}" "1" "EX" "1000""#,
+            key / 10
+        )
+    };
+    lines.extend((0..20).map(copy));
+    lines.extend(
+        [
+            r#"1.000000 [0 recorder] "ECHO" "{\"start\":{\"left_out\":0}}""#,
+            r#"1.000000 [0 a] "INCR" "early""#,
+            r#"1.000000 [1 a] "RENAME" "key:15" "last""#,
+            r#"1.000000 [0 recorder] "ECHO" "{\"end\":{\"keys\":21,\"evicted\":0}}""#,
+        ]
+        .map(str::to_owned),
+    );
+    fs::write(folder.path().join("app.txt"), lines.join("\n") + "\n").unwrap();
+
+    let params = "persistence=rdb,hybrid-no,hybrid-always,one-file-no workload=app.txt";
+    let (_, record) = persistence(folder.path(), params);
+    assert_eq!(
+        values_of(&record, "p50 write latency, us").len(),
+        4,
+        "{record}"
+    );
+}

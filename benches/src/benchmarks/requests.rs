@@ -135,7 +135,7 @@ fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
     let rdb = trial.scenario.given("rdb");
     if ack::of(trial.system).is_some() && !trial.system.kind.is_null() {
         ensure!(rdb.is_none(), "give either 'ack' or 'rdb'");
-        let (primary, others) = Deployment::start(trial, REPLICAS, None)?.into_servers();
+        let (primary, others) = Deployment::start(trial, REPLICAS, None, None)?.into_servers();
         return Ok((primary.into(), others));
     }
     let target = match rdb {

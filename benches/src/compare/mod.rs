@@ -29,7 +29,7 @@ use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
 use crate::server::variants;
-use crate::server::{Kind, Pinning, System, Testbed};
+use crate::server::{Kind, Originals, Pinning, System, Testbed};
 
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
 #[derive(Debug)]
@@ -41,6 +41,8 @@ struct Job {
     failed: Vec<(Scenario, String)>,
     /// The scenarios, if the benchmark has chosen them in its first round.
     plan: Option<Vec<Scenario>>,
+    /// The files from which the servers of all rounds start.
+    originals: Originals,
     /// Set once a round has failed as a whole or had no results. The benchmark then runs no more rounds.
     has_ended: bool,
 }
@@ -344,6 +346,7 @@ impl Job {
             systems,
             failed: Vec::new(),
             plan: None,
+            originals: Originals::default(),
             has_ended: false,
         })
     }
@@ -357,13 +360,28 @@ impl Job {
         let Invocation {
             benchmark, params, ..
         } = &self.invocation;
-        let Some(each) = benchmarks::seconds_per_system(benchmark, params) else {
+        if !benchmarks::is_main(benchmark.name) {
             return Ok(());
-        };
+        }
+        interrupt::catch()?;
 
-        let measurements = self.systems.len() as f64 * f64::from(self.rounds(args));
-        progress::announce(time_limit.map_or(each * measurements, |time| time.as_secs_f64()));
-        interrupt::catch()
+        let expected = || {
+            let rounds = self.rounds(args);
+            benchmarks::expected_seconds(
+                benchmark,
+                params,
+                &self.systems,
+                &self.testbed(args),
+                rounds,
+            )
+        };
+        progress::announce(time_limit.map_or_else(expected, |time| time.as_secs_f64()));
+        Ok(())
+    }
+
+    fn testbed(&self, args: &CompareArgs) -> Testbed {
+        let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+        Testbed::new(self.pinning, parent, self.originals.clone())
     }
 
     /// Whether the job is a sweep that runs to its end in one go. Under a time limit, it runs round by round instead.
@@ -397,7 +415,6 @@ impl Job {
         section: usize,
     ) -> Result<Result<()>> {
         let benchmark = self.invocation.benchmark;
-        let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
         let mut systems = self.systems.clone();
         if !benchmark.has_servers {
             let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
@@ -420,7 +437,7 @@ impl Job {
             benchmark,
             params: self.invocation.params.clone(),
             systems,
-            testbed: Testbed::new(self.pinning, parent),
+            testbed: self.testbed(args),
             number,
             rounds,
             output,

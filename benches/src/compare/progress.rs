@@ -39,6 +39,7 @@ pub(crate) fn log(line: &str) {
 /// Tells the user that the run will take about this many seconds.
 pub(super) fn announce(seconds: f64) {
     let time = match crate::parameters::rounded_down((seconds / 60.0).round()) {
+        0 | 1 if seconds < 45.0 => "half a minute".to_owned(),
         0 | 1 => "a minute".to_owned(),
         minutes => format!("{minutes} minutes"),
     };

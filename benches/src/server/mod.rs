@@ -19,4 +19,4 @@ pub(crate) use self::remote::{Remote, TlsFiles};
 pub(crate) use self::saves::{await_idle, save, saves_in};
 pub(crate) use self::systems::{Kind, Programs, System};
 pub(crate) use self::target::Target;
-pub(crate) use self::testbed::{SystemVersion, Testbed};
+pub(crate) use self::testbed::{Originals, SystemVersion, Testbed};

@@ -1,11 +1,13 @@
 //! The environment of the servers in a round: their cores and directories. Also records which programs ran.
 
 use std::cell::RefCell;
-use std::fs::{File, Permissions, set_permissions};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs::{self, File, Permissions, set_permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use anyhow::Result;
 use dovetail_testkit::process::TempDir;
@@ -31,21 +33,27 @@ pub(crate) struct SystemVersion {
     pub(crate) is_unoptimized: bool,
 }
 
+/// Directories that outlast a round, by their names. They are removed with the last clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Originals(Arc<Mutex<HashMap<String, TempDir>>>);
+
 /// Starts servers, and remembers their versions and settings.
 #[derive(Debug, Default)]
 pub(crate) struct Testbed {
     pub(crate) pinning: Pinning,
     /// The directory below which the servers have their data.
     parent: PathBuf,
+    originals: Originals,
     versions: RefCell<Vec<SystemVersion>>,
     settings: RefCell<Settings>,
 }
 
 impl Testbed {
-    pub(crate) fn new(pinning: Pinning, parent: PathBuf) -> Self {
+    pub(crate) fn new(pinning: Pinning, parent: PathBuf, originals: Originals) -> Self {
         Self {
             pinning,
             parent,
+            originals,
             versions: RefCell::default(),
             settings: RefCell::default(),
         }
@@ -57,6 +65,26 @@ impl Testbed {
         // A server that replays a recording saves the data of a real application.
         set_permissions(folder.path(), Permissions::from_mode(0o700))?;
         Ok(folder)
+    }
+
+    /// Creates a copy of the directory with this `name`. Only the first call has to `make` that.
+    pub(crate) fn copy_of(
+        &self,
+        name: String,
+        make: impl FnOnce() -> Result<TempDir>,
+    ) -> Result<TempDir> {
+        let mut originals = self
+            .originals
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let original = match originals.entry(name) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(make()?),
+        };
+        let copy = self.scratch()?;
+        copy_files(original.path(), copy.path())?;
+        Ok(copy)
     }
 
     /// Starts a server without data, on the servers' core.
@@ -129,6 +157,22 @@ impl Testbed {
         versions.sort_by(|one, other| one.name.cmp(&other.name));
         versions
     }
+}
+
+/// Syncs the copies, because the kernel would otherwise write them during a measurement.
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&target)?;
+            copy_files(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), &target)?;
+            File::open(&target)?.sync_data()?;
+        }
+    }
+    Ok(())
 }
 
 /// The checksum of this program is kept, because each round asks for it.

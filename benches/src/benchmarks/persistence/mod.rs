@@ -15,9 +15,9 @@ use self::power_failure::PowerFailure;
 use super::common::{BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
 use super::replay;
 use crate::load::Client;
-use crate::parameters::{Parameter, values_of};
+use crate::parameters::{Parameter, Parameters, values_of};
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, Server, await_idle, save};
+use crate::server::{Kind, Server, System, await_idle, save};
 
 pub(crate) const NAME: &str = "persistence";
 
@@ -67,13 +67,9 @@ fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
     if let Some(recording) = &recording {
         replay::ensure_writes(recording, NAME)?;
-        // `aof` and `hybrid` differ only in their rewrites and restarts, and a recording is too short for either.
-        if values_of(&round.params, NAME) == ["all"] {
-            let is_aof = |setting: &String| setting.starts_with("persistence=aof-");
-            round
-                .systems
-                .retain(|system| !system.settings.iter().any(is_aof));
-        }
+        round
+            .systems
+            .retain(|system| suits_recording(system, &round.params));
     }
     turn_off_save_rules(round);
     round.measure_each(|trial, row| period::measure(trial, recording.as_ref(), row))?;
@@ -92,6 +88,12 @@ fn round(round: &mut Round) -> Result<()> {
     )
 }
 
+/// `aof` and `hybrid` differ only in their rewrites and restarts, and a recording is too short for either.
+pub(super) fn suits_recording(system: &System, params: &Parameters) -> bool {
+    let is_aof = |setting: &String| setting.starts_with("persistence=aof-");
+    values_of(params, NAME) != ["all"] || !system.settings.iter().any(is_aof)
+}
+
 /// Only the benchmark starts saves, so that all servers have the same schedule.
 fn turn_off_save_rules(round: &mut Round) {
     for system in &mut round.systems {
@@ -108,7 +110,7 @@ const SNAPSHOT: &str = "BGSAVE";
 const REWRITE: &str = "BGREWRITEAOF";
 
 /// The command that renews the files from which the server would restart. Waits until no save is running.
-fn save_command(client: &mut Client) -> Result<&'static str> {
+pub(super) fn save_command(client: &mut Client) -> Result<&'static str> {
     let has_aof = await_idle(client)?.field("aof_enabled") == Some("1");
     Ok(if has_aof { REWRITE } else { SNAPSHOT })
 }

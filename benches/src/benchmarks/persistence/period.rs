@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{REWRITE, begin_period, is_persistent, save_command};
 use crate::benchmarks::common::{self, fill_strings, megabytes};
+use crate::benchmarks::initial_keys;
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE};
 use crate::load::{Arrivals, Generator, Limit, OpenOutcome, Schedule, Worker};
 use crate::measure::{COUNTER, Latencies};
@@ -104,17 +105,19 @@ pub(super) fn measure(
     recording: Option<&Arc<Recording>>,
     row: &mut Row,
 ) -> Result<()> {
-    let mut server = trial.start_server(&[])?;
     if let Some(recording) = recording {
+        let mut server = initial_keys::start_server(trial, recording)?;
         server.watched(|server| measure_replay(trial, recording, server, row))?;
         if trial.is_first {
             // Each replay needs the initial state of the recording.
-            server = trial.start_server(&[])?;
+            drop(server);
+            let mut server = initial_keys::start_server(trial, recording)?;
             server.watched(|server| show_replay(trial, recording, server, row))?;
         }
         return Ok(());
     }
 
+    let mut server = trial.start_server(&[])?;
     server.watched(|server| measure_sets(trial, server, row))?;
     if is_persistent(&trial.system.settings) {
         let testbed = trial.testbed;
@@ -223,7 +226,7 @@ fn measure_replay(
     row: &mut Row,
 ) -> Result<()> {
     let plan = replay::sample(trial, recording);
-    let mut replay = Replay::prepare(recording, server.addr, plan)?;
+    let mut replay = Replay::resume(recording, server.addr, plan)?;
 
     let (replayed, sample) = Cost::of_sample(server, || {
         let replayed = replay.run()?;
@@ -310,7 +313,7 @@ fn show_replay(
     server: &Server,
     row: &mut Row,
 ) -> Result<()> {
-    let mut replay = Replay::prepare(recording, server.addr, replay::sample(trial, recording))?;
+    let mut replay = Replay::resume(recording, server.addr, replay::sample(trial, recording))?;
     replay.log.start();
     show_save(trial, server, row, || {
         replay.run()?;

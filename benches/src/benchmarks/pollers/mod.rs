@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use self::loads::Clients;
 pub(crate) use self::loads::{LOADS, Load};
 use super::common::{self, CORES, SECONDS};
+use super::initial_keys;
 use super::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use super::requests::CPU;
 use crate::load::Outcome;
@@ -110,8 +111,8 @@ fn replay_in_turns(recording: &Arc<Recording>, round: &mut Round) -> Result<()> 
 
     let mut prepare = |trial: Trial<'_>, _: Option<(Replay, Server)>| {
         let plan = replay::sample(trial, recording);
-        let server = trial.start_server(&[])?;
-        Ok((Replay::prepare(recording, server.addr, plan)?, server))
+        let server = initial_keys::start_server(trial, recording)?;
+        Ok((Replay::resume(recording, server.addr, plan)?, server))
     };
 
     round.measure_in_turns(TURNS, &mut prepare, &mut |_, (replay, server), row| {

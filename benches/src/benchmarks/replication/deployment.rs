@@ -5,17 +5,20 @@
 //! The client of a real broker and an outside link make their own connections, so they get no proxy.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_seam::replication::LINK_HOST;
-use dovetail_testkit::process::ReservedPort;
+use dovetail_testkit::process::{ReservedPort, TempDir};
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 
 use super::ack::{self, Route};
 use super::broker;
 use super::group::{Group, addr_of, offset};
+use crate::benchmarks::initial_keys;
+use crate::benchmarks::replay::Recording;
 use crate::load::{Client, wait_until};
 use crate::round::Trial;
 use crate::server::{Kind, Server, System};
@@ -58,11 +61,12 @@ impl Network {
 }
 
 impl Deployment {
-    /// Starts the servers, with proxies between them if there is a `delay`.
+    /// Starts the servers, with proxies between them if there is a `delay`, and with the initial keys of a `recording`.
     pub(crate) fn start(
         trial: Trial<'_>,
         replicas: usize,
         delay: Option<Duration>,
+        recording: Option<&Arc<Recording>>,
     ) -> Result<Self> {
         let Trial {
             system, testbed, ..
@@ -73,6 +77,15 @@ impl Deployment {
             "not supported: only Dovetail has this kind of replication"
         );
 
+        let files = match (recording, route) {
+            (None, _) => testbed.scratch()?,
+            (Some(recording), Route::Members) => initial_keys::directory(
+                &system.with_options(ack::DURABLE_OPTIONS),
+                testbed,
+                recording,
+            )?,
+            (Some(recording), _) => initial_keys::directory(system, testbed, recording)?,
+        };
         let mut network = Network {
             delay,
             proxies: Vec::new(),
@@ -82,12 +95,12 @@ impl Deployment {
             (Route::Direct, _) => {
                 let system = &ack::configured(system, replicas)?;
                 let trial = Trial { system, ..trial };
-                let mut group = Group::of_primary(trial)?;
+                let mut group = Group::of_primary_in(trial, files)?;
                 group.add_replicas(trial, replicas, network.path_to(&group.primary)?)?;
                 group.await_writes()?;
                 group
             }
-            (Route::Members, _) => start_members(trial, &mut network, replicas)?,
+            (Route::Members, _) => start_members(trial, files, &mut network, replicas)?,
             (Route::Log, None) => {
                 let command = system.command.iter().map(String::as_str);
                 let plain = System::new("broker", system.kind.clone(), command);
@@ -95,7 +108,7 @@ impl Deployment {
                 let primary = broker::connected(system, network.path_to(&server)?)?;
                 let follower = broker::connected(system, network.path_to(&server)?)?;
                 emulated_broker = Some(server);
-                start_linked(trial, &primary, &follower, replicas)?
+                start_linked(trial, files, &primary, &follower, replicas)?
             }
             (Route::Log, Some(url)) => {
                 // A primary would adopt the data that an earlier trial has left under the same name.
@@ -106,11 +119,11 @@ impl Deployment {
                     "--replication-log-name",
                     &name,
                 ]);
-                start_linked(trial, &linked, &linked, replicas)?
+                start_linked(trial, files, &linked, &linked, replicas)?
             }
             (Route::Outside(link), _) => {
                 let linked = system.with_options(["--replication-link", link]);
-                start_linked(trial, &linked, &linked, replicas)?
+                start_linked(trial, files, &linked, &linked, replicas)?
             }
         };
         Ok(Self {
@@ -210,7 +223,12 @@ impl Deployment {
 }
 
 /// Starts `quorum-members` that know each other only by their addresses in the `network`.
-fn start_members(trial: Trial<'_>, network: &mut Network, replicas: usize) -> Result<Group> {
+fn start_members(
+    trial: Trial<'_>,
+    files: TempDir,
+    network: &mut Network,
+    replicas: usize,
+) -> Result<Group> {
     let testbed = trial.testbed;
     let mut places = Vec::new();
     for _ in 0..=replicas {
@@ -232,7 +250,7 @@ fn start_members(trial: Trial<'_>, network: &mut Network, replicas: usize) -> Re
         testbed.start_on(&system.with_options(own), directory, core, port.number())
     };
     // The member with the lowest priority is elected.
-    let primary = start(&places[0], "1", testbed.scratch()?, testbed.pinning.server)?;
+    let primary = start(&places[0], "1", files, testbed.pinning.server)?;
     let others = places[1..].iter();
     let others =
         others.map(|place| start(place, "100", testbed.scratch()?, testbed.pinning.client));
@@ -258,14 +276,18 @@ fn start_members(trial: Trial<'_>, network: &mut Network, replicas: usize) -> Re
 /// Starts a primary that writes to a link, and `count` servers that follow it, if the link allows that.
 fn start_linked(
     trial: Trial<'_>,
+    files: TempDir,
     primary: &System,
     follower: &System,
     count: usize,
 ) -> Result<Group> {
-    let mut group = Group::of_primary(Trial {
-        system: primary,
-        ..trial
-    })?;
+    let mut group = Group::of_primary_in(
+        Trial {
+            system: primary,
+            ..trial
+        },
+        files,
+    )?;
     await_publishing(&mut group.primary.client()?)?;
 
     // A follower that started as a primary would compete for the link.

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Result;
+use dovetail_testkit::process::TempDir;
 use dovetail_testkit::proxy::Proxy;
 
 use crate::load::{Client, Fields, wait_until};
@@ -26,8 +27,14 @@ pub(crate) struct Group {
 impl Group {
     /// Starts a primary without data and without replicas.
     pub(crate) fn of_primary(trial: Trial<'_>) -> Result<Self> {
+        Self::of_primary_in(trial, trial.testbed.scratch()?)
+    }
+
+    /// Starts a primary with the files in `directory`, and without replicas.
+    pub(super) fn of_primary_in(trial: Trial<'_>, directory: TempDir) -> Result<Self> {
+        let (system, testbed) = (trial.system.with_options(NO_SYNC_DELAY), trial.testbed);
         Ok(Self {
-            primary: trial.start_server(&NO_SYNC_DELAY)?,
+            primary: testbed.start_in(&system, directory, testbed.pinning.server)?,
             replicas: Vec::new(),
         })
     }

@@ -118,7 +118,8 @@ struct Costs {
 fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let delay = scenario.duration_of("delay") / 1000;
-    let mut deployment = Deployment::start(trial, scenario.usize_of("replicas"), Some(delay))?;
+    let mut deployment =
+        Deployment::start(trial, scenario.usize_of("replicas"), Some(delay), recording)?;
     if deployment.group.is_linearizable()? {
         row.note(LINEARIZABLE);
     }
@@ -156,7 +157,7 @@ fn run_recording(
     primary: &Server,
     row: &mut Row,
 ) -> Result<Costs> {
-    let mut replay = Replay::prepare(recording, primary.addr, replay::sample(trial, recording))?;
+    let mut replay = Replay::resume(recording, primary.addr, replay::sample(trial, recording))?;
     let (replayed, usage) = primary.process.usage_during(|| replay.run())?;
     replay::judge(&replay, &replayed, row)?;
     row.lower_is_better(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);

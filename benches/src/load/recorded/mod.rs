@@ -36,6 +36,15 @@ const MAX_CONNECTIONS: usize = 900;
 /// Work that a replay lacks may decide a comparison if it comes to more than one in this many requests.
 const DECISIVE_ONE_IN: u64 = 4;
 
+/// A whole number, unless that would say too little.
+fn short(value: f64) -> String {
+    if value < 2.0 {
+        number(value)
+    } else {
+        format!("{value:.0}")
+    }
+}
+
 /// The parts of a file from `record`. Each mark is the argument of an ECHO, in JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -137,6 +146,8 @@ struct Step {
     after: usize,
     /// Whether the client has sent it without waiting for the reply to its previous step.
     is_pipelined: bool,
+    /// Whether it only restores a key that no earlier step has changed. A server may have that key from its start instead.
+    is_plain_copy: bool,
     commands: u32,
     bytes: Box<[u8]>,
 }
@@ -221,13 +232,19 @@ impl Recording {
         )
     }
 
+    pub(crate) fn has_plain_copies(&self) -> bool {
+        self.steps[..self.start]
+            .iter()
+            .any(|step| step.is_plain_copy)
+    }
+
     /// The measured requests, with their places among the steps.
     fn requests(&self) -> impl Iterator<Item = (usize, &Step)> {
         let measured = self.steps.iter().enumerate().skip(self.start);
         measured.filter(|(_, step)| step.is_request())
     }
 
-    /// Such as "2 s of the recording (310 reads and 95.0 writes per second) at its own pace."
+    /// Such as "2 s of the 60 s recording (310 reads per second and 43 writes per minute) at its own pace."
     fn description(&self, plan: Plan) -> String {
         let pace = match plan.speed {
             Some(1.0) => "its own pace".to_owned(),
@@ -235,14 +252,19 @@ impl Recording {
             None => "full speed".to_owned(),
         };
         let part = match plan.length {
-            Some(length) if length < self.length => format!("{} of the", length.as_secs_f64()),
+            Some(length) if length < self.length => format!("{} s", length.as_secs_f64()),
             _ => "all".to_owned(),
         };
+        let rate = |per_second: f64, kind| match per_second {
+            0.0 => format!("no {kind}"),
+            ..2.0 => format!("{} {kind} per minute", short(60.0 * per_second)),
+            _ => format!("{per_second:.0} {kind} per second"),
+        };
         let mut clauses = vec![format!(
-            "{part} {} s of the recording ({} reads and {} writes per second) at {pace}",
-            number(self.length.as_secs_f64()),
-            number(self.reads_per_second()),
-            number(self.writes_per_second())
+            "{part} of the {} s recording ({} and {}) at {pace}",
+            short(self.length.as_secs_f64()),
+            rate(self.reads_per_second(), "reads"),
+            rate(self.writes_per_second(), "writes")
         )];
 
         match self.left_out {

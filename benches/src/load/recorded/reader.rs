@@ -462,8 +462,11 @@ impl Reader {
             .barrier
             .awaited_by(connection)
             .max(self.connections[connection].after);
+        let mut is_plain_copy =
+            action == Action::Upkeep && draft.commands == 1 && !draft.keys.is_empty();
         for (id, is_changed) in draft.keys {
             let key = self.keys.entry(id).or_default();
+            is_plain_copy &= key.changed.of_connection == 0;
             let conflicting = if is_changed { &key.used } else { &key.changed };
             after = after.max(conflicting.awaited_by(connection));
             key.used.set(connection, index + 1);
@@ -488,6 +491,7 @@ impl Reader {
             action,
             after,
             is_pipelined: draft.is_pipelined,
+            is_plain_copy,
             commands: draft.commands,
             bytes: draft.bytes.into(),
         });

@@ -114,6 +114,15 @@ fn kind_of(error: &str) -> &'static str {
     known.unwrap_or("an error")
 }
 
+/// Which of the steps that build the initial state are sent.
+#[derive(Clone, Copy, Debug)]
+enum Initial {
+    All,
+    OnlyCopies,
+    /// The server has loaded what [`Self::OnlyCopies`] leaves behind.
+    WithoutPlainCopies,
+}
+
 /// The state of one connection.
 #[derive(Clone, Debug, Default)]
 struct Lane {
@@ -132,6 +141,7 @@ pub(crate) struct Replay {
     recording: Arc<Recording>,
     endpoint: Endpoint,
     plan: Plan,
+    initial: Initial,
     connections: Connections,
     lanes: Vec<Lane>,
     /// The next step to send.
@@ -150,7 +160,42 @@ impl Replay {
         endpoint: impl Into<Endpoint>,
         plan: Plan,
     ) -> Result<Self> {
-        let endpoint = endpoint.into();
+        Self::begin(recording, endpoint.into(), plan, Initial::All)
+    }
+
+    /// Gives an empty server only the recorded copies of the keys, so that it can save them for [`Self::resume`].
+    pub(crate) fn restore_keys(
+        recording: &Arc<Recording>,
+        endpoint: impl Into<Endpoint>,
+    ) -> Result<()> {
+        let plan = Plan::full_speed(recording, RESTORE_DEPTH);
+        let replay = Self::begin(recording, endpoint.into(), plan, Initial::OnlyCopies)?;
+        match replay.control_error {
+            Some(error) => bail!("a key was not restored: {error}"),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Self::prepare`], for a server that has loaded the keys of [`Self::restore_keys`].
+    pub(crate) fn resume(
+        recording: &Arc<Recording>,
+        endpoint: impl Into<Endpoint>,
+        plan: Plan,
+    ) -> Result<Self> {
+        Self::begin(
+            recording,
+            endpoint.into(),
+            plan,
+            Initial::WithoutPlainCopies,
+        )
+    }
+
+    fn begin(
+        recording: &Arc<Recording>,
+        endpoint: Endpoint,
+        plan: Plan,
+        initial: Initial,
+    ) -> Result<Self> {
         // A recording names its own databases, and its transactions are not routed.
         ensure!(
             endpoint.owners.is_empty() && endpoint.login.database == 0,
@@ -163,6 +208,7 @@ impl Replay {
             lanes: vec![Lane::default(); recording.connections + 1],
             endpoint,
             plan,
+            initial,
             next: 0,
             in_flight: BTreeSet::new(),
             control_error: None,
@@ -315,6 +361,15 @@ impl Replay {
         self.next += 1;
 
         let step = &self.recording.steps[index];
+        let is_left_out = match self.initial {
+            Initial::All => false,
+            Initial::OnlyCopies => step.action != Action::Upkeep,
+            Initial::WithoutPlainCopies => step.is_plain_copy,
+        };
+        if is_left_out && index < self.recording.start {
+            return;
+        }
+
         let output = self.connections.output_of(step.connection);
         match step.action {
             Action::Unblock(blocked) if self.lanes[blocked].sent.is_empty() => return,

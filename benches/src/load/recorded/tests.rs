@@ -115,7 +115,10 @@ fn sample_is_the_first_part_that_is_typical() {
     lines.drain(41..81);
     let recording = recording(&lines);
     let text = recording.description(Plan::sample(&recording, Duration::from_secs(2)));
-    assert!(text.starts_with("2 of the 8.00 s"), "{text}");
+    assert!(
+        text.starts_with("2 s of the 8 s recording (15 reads per minute"),
+        "{text}"
+    );
     assert!(text.contains("not typical"), "{text}");
 }
 

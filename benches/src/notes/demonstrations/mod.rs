@@ -21,7 +21,7 @@ use crate::load::{Client, wait_until};
 use crate::parameters::Scenario;
 use crate::record::Transcript;
 use crate::round::Trial;
-use crate::server::{Pinning, Server, System, Testbed};
+use crate::server::{Originals, Pinning, Server, System, Testbed};
 
 /// How long a demonstration waits for an event.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Demonstration {
         let trial = Trial {
             system,
             scenario: &Scenario::default(),
-            testbed: &Testbed::new(Pinning::default(), parent.to_owned()),
+            testbed: &Testbed::new(Pinning::default(), parent.to_owned(), Originals::default()),
             seed: 0,
             is_first: true,
         };
