@@ -80,6 +80,14 @@ fn a_torn_end_of_the_last_file_is_truncated(setup: &Setup) -> Result<()> {
     findings.verdict()
 }
 
+/// Redis truncates only the torn record of a transaction, and then appends confirmed writes behind its MULTI.
+fn writes_between_an_open_transaction_and_the_next_are_loaded(setup: &Setup) -> Result<()> {
+    let log = records(&["MULTI", "SET a 1", "SET b 2", "MULTI", "SET c 3", "EXEC"]);
+    let dir = Folder::new(LONE).file(INCR, log).make()?;
+    loads(&logging(setup), dir, &[("a", "1"), ("b", "2"), ("c", "3")])?;
+    Ok(())
+}
+
 fn with_aof_load_truncated_no_a_torn_end_stops_the_start(setup: &Setup) -> Result<()> {
     let mut findings = Findings::default();
     let whole = two();
@@ -249,4 +257,5 @@ one_poller!(
     truncated_and_damaged_snapshots_stop_the_start,
     a_transaction_that_continues_in_the_next_file_is_refused,
     a_log_can_be_torn_and_truncated_several_times,
+    writes_between_an_open_transaction_and_the_next_are_loaded,
 );

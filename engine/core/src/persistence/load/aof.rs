@@ -256,7 +256,8 @@ fn replay_some(
         loading.stream.add_record(&args, end - start);
         let command_name = args.get(0);
         if command_name.eq_ignore_ascii_case(b"multi") {
-            part.queue = Some(Vec::new());
+            // Redis 7 and 8 can append behind a MULTI that has no EXEC. They then keep the queue, which has confirmed writes.
+            part.queue.get_or_insert_default();
             continue;
         }
         if command_name.eq_ignore_ascii_case(b"exec")
