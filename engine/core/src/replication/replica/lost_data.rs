@@ -67,8 +67,8 @@ pub(super) fn protect_data(
     // Such a server may yet get the data from its own primary. Until then, a copy would be a save that nothing calls for.
     let report = handshake.and_then(|handshake| handshake.report.as_ref());
     if report.is_some_and(|report| report.is_cut_off) {
-        let line = "MASTER cannot serve a sync yet, because it is a replica without a link to its own master. If two \
-                    servers follow each other, run REPLICAOF NO ONE on one of them";
+        let line = "MASTER cannot serve a sync yet, because it is a replica without a link to its own master. If it \
+                    follows this replica, make this one the primary, because MASTER lacks some of its data";
         return Err(PrimaryLost::new(line));
     }
     if needs_copy(server) {
