@@ -2,6 +2,7 @@
 //! CONFIG SET.
 
 use super::bgsave::{save_context, start_save};
+use super::state::AofMismatch;
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, flush_units, update_recording};
@@ -132,7 +133,7 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
     persistence.schedule_rewrite();
 
     if restarted.is_err() {
-        persistence.end_timeline();
+        persistence.end_timeline(AofMismatch::Outdated);
         // The old AOF has the replaced dataset, so it must not get a position in the new stream.
         ctx.server.replication.stop_describing();
     }
@@ -142,7 +143,7 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
 /// load those, with the new writes on top.
 pub(crate) fn restart_aof_if_mixed(ctx: &mut ServerCtx<'_>) {
     let persistence = &mut *ctx.server.persistence;
-    if !persistence.is_aof_mixed || !persistence.keeps_aof() {
+    if persistence.aof_mismatch.is_none() || !persistence.keeps_aof() {
         return;
     }
 

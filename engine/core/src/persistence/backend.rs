@@ -58,6 +58,11 @@ impl BackendState {
         self.transition.is_some()
     }
 
+    /// Whether the AOF that is being replaced still gets all changes.
+    pub(super) const fn writes_old_aof(&self) -> bool {
+        matches!(self.transition, Some(Transition { old: Some(_), .. }))
+    }
+
     pub(super) const fn has_pending_switch(&self) -> bool {
         matches!(self.next_switch, Some(SwitchTime::EndOfIteration))
     }

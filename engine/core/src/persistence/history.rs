@@ -6,7 +6,7 @@
 
 use super::REMOVAL_TIME;
 use super::schedule::DueSave;
-use super::state::{PersistenceState, folder};
+use super::state::{AofMismatch, PersistenceState, folder};
 use crate::ctx::ServerCtx;
 use crate::memory::snapshot_bytes;
 use crate::server_state::ServerState;
@@ -120,7 +120,7 @@ pub(crate) fn keep_history(server: &mut ServerState) {
     let ctx = server.ctx();
     let history = ctx.server.persistence.history.take();
     let limits = ctx.config.persistence.history_retention.0;
-    let Some(limits) = limits.filter(|_| !ctx.server.persistence.is_aof_mixed) else {
+    let Some(limits) = limits.filter(|_| ctx.server.persistence.aof_mismatch.is_none()) else {
         if history.is_some() {
             ctx.server
                 .persistence
@@ -197,8 +197,8 @@ impl PersistenceState {
     }
 
     /// Suspends the history until the next rewrite, because the changes in the AOF no longer lead to the dataset.
-    pub(super) fn end_timeline(&mut self) {
-        self.is_aof_mixed = true;
+    pub(super) fn end_timeline(&mut self, mismatch: AofMismatch) {
+        self.aof_mismatch = Some(mismatch);
         self.store.with_history(|history| history.stop_history());
     }
 

@@ -413,7 +413,7 @@ impl PersistenceState {
         context.log(log_event::SAVE_ENDED, &line);
         if purpose == SaveKind::Base {
             self.note_rewrite_for_erasure(context);
-            self.is_aof_mixed = false;
+            self.aof_mismatch = None;
             let line = "Background AOF rewrite finished successfully";
             context.log(log_event::SAVE_ENDED, line);
         }

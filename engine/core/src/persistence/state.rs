@@ -254,9 +254,17 @@ pub(crate) struct PersistenceState {
     pub(super) history: Option<HistoryState>,
     /// The unix second of the last flush that has removed keys.
     pub(super) flushed_at: Option<u64>,
-    /// A full resync has failed halfway, or could not begin a new AOF. The old one goes on with another dataset until the
-    /// next rewrite.
-    pub(super) is_aof_mixed: bool,
+    /// Set while the AOF goes on with another dataset than the one in memory, which lasts until the next rewrite.
+    pub(super) aof_mismatch: Option<AofMismatch>,
+}
+
+/// Why the AOF has another dataset than the one in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AofMismatch {
+    /// A full resync has failed halfway. The AOF may have the last copy of the old data.
+    FailedResync,
+    /// A full resync has succeeded, but could not begin a new AOF. Rewrites are tried until one succeeds.
+    Outdated,
 }
 
 impl PersistenceState {
@@ -310,7 +318,7 @@ impl PersistenceState {
             set_aside: SetAsideState::default(),
             history: None,
             flushed_at: None,
-            is_aof_mixed: false,
+            aof_mismatch: None,
         })
     }
 
@@ -398,15 +406,18 @@ impl PersistenceState {
     /// Whether a restart would find the changes up to `offset` in the AOF.
     #[must_use]
     pub(crate) fn is_in_aof(&self, offset: u64) -> bool {
-        self.keeps_aof() && !self.awaits_first_base() && self.progress().durable_offset >= offset
+        self.has_complete_aof() && self.progress().durable_offset >= offset
     }
 
-    /// Whether the AOF still lacks the changes from before it was switched on, which only its first base file has.
+    /// Whether a restart would load this dataset from the AOF. Otherwise its durable offset promises nothing.
     #[must_use]
-    pub(crate) fn awaits_first_base(&self) -> bool {
-        // While the backend is being switched, the old AOF has them.
-        let progress = self.progress();
-        progress.needs_base && progress.failure.is_none() && !self.backend.is_in_transition()
+    pub(crate) fn has_complete_aof(&self) -> bool {
+        let has_base = if self.backend.is_in_transition() {
+            self.backend.writes_old_aof()
+        } else {
+            !self.progress().needs_base
+        };
+        self.keeps_aof() && has_base && self.aof_mismatch.is_none()
     }
 
     /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.

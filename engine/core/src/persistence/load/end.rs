@@ -4,6 +4,7 @@ use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, flush_all, seconds};
 use crate::dispatch::update_recording;
 use crate::persistence::save_context;
+use crate::persistence::state::AofMismatch;
 use crate::replication::StreamPosition;
 use crate::server_state::ServerState;
 use crate::shutdown::Shutdown;
@@ -174,7 +175,7 @@ pub(super) fn abandon_resync(server: &mut ServerState, loading: &mut Loading) {
     let persistence = &mut server.persistence;
     persistence.mark_saved(server.keyspace.change_count());
     if persistence.keeps_aof() {
-        persistence.end_timeline();
+        persistence.end_timeline(AofMismatch::FailedResync);
         server.replication.stop_describing();
     }
 }

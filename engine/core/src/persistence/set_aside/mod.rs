@@ -107,7 +107,7 @@ fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> Result<Pol
         }
 
         shelf.begin_copy(job.name, &job.reason)?;
-        job.stage = if persistence.keeps_aof() && !persistence.is_aof_mixed {
+        job.stage = if persistence.keeps_aof() && persistence.aof_mismatch.is_none() {
             let backup = PendingBackup::to_set_aside(shelf.root(), shelf.text_of(job.name));
             persistence.backup = Some(backup);
             Stage::LinkingAof

@@ -447,7 +447,8 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     // `None` while its AOF is unusable.
     let stored = if acknowledges_from_disk(server) {
         let progress = server.persistence.progress();
-        (!progress.needs_base).then_some(progress.durable_offset)
+        let is_usable = server.persistence.has_complete_aof() && !progress.needs_base;
+        is_usable.then_some(progress.durable_offset)
     } else {
         Some(u64::MAX)
     };

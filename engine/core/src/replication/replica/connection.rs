@@ -183,15 +183,14 @@ impl Follower {
         let durable = server
             .persistence
             .keeps_aof()
-            .then(|| self.logged.durable(durable));
+            .then(|| self.logged.durable(durable))
+            .filter(|_| server.persistence.has_complete_aof());
         let vote = acknowledged_offset(server, durable);
 
         // During a repair, the data do not have the changes up to the offset.
         let is_repairing = server.replication.repair().is_some();
         let offset = Digits::of_u64(if is_repairing { 0 } else { offset });
-        // Without its first base file, the AOF would not survive a restart.
-        let has_base = !server.persistence.awaits_first_base();
-        let durable = durable.filter(|_| has_base).map(Digits::of_u64);
+        let durable = durable.map(Digits::of_u64);
         let vote = vote.map(Digits::of_u64);
         let mut argv = vec![b"REPLCONF".as_slice(), b"ACK", offset.as_bytes()];
         if let Some(durable) = &durable {
