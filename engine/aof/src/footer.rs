@@ -16,7 +16,9 @@ use std::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The length of the block that begins with the footer. The length of the file is a multiple of it.
-pub const BLOCK_BYTES: u64 = 4096;
+pub const BLOCK_BYTES: u64 = BLOCK_LEN as u64;
+/// The same, as the length of a slice.
+pub const BLOCK_LEN: usize = 4096;
 /// The most bytes by which a file may grow at a time.
 pub const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
@@ -176,10 +178,8 @@ fn without_zeros(bytes: &[u8]) -> &[u8] {
 /// Removes the zeros at the end of `space`, which ends with a block, and the previous footer if the file was growing.
 fn without_padding(space: &[u8], key: u64) -> &[u8] {
     let written = without_zeros(space);
-    let blocks_after = (space.len() - written.len()) / BLOCK_BYTES as usize;
-    let last_block = space
-        .len()
-        .checked_sub((blocks_after + 1) * BLOCK_BYTES as usize);
+    let blocks_after = (space.len() - written.len()) / BLOCK_LEN;
+    let last_block = space.len().checked_sub((blocks_after + 1) * BLOCK_LEN);
     match last_block {
         Some(at) if Footer::parse(&space[at..], key).is_some() => without_zeros(&space[..at]),
         _ => written,
@@ -192,7 +192,7 @@ mod tests {
     use std::convert::Infallible;
 
     const KEY: u64 = 7;
-    const SPACE: usize = 4 * BLOCK_BYTES as usize;
+    const SPACE: usize = 4 * BLOCK_LEN;
 
     /// A file with these writes, whose footer describes the one with the index `described`.
     fn file(writes: &[&[u8]], described: usize) -> Vec<u8> {
@@ -202,7 +202,7 @@ mod tests {
         let mut file = writes.concat();
         file.resize(SPACE, 0);
         file.extend(footer.to_bytes(KEY));
-        file.resize(SPACE + BLOCK_BYTES as usize, 0);
+        file.resize(SPACE + BLOCK_LEN, 0);
         file
     }
 
@@ -287,7 +287,7 @@ mod tests {
     fn the_previous_footer_of_a_growing_file_is_no_torn_write() {
         let mut growing = file(&[b"data", b""], 1);
         let previous = Footer::of_write(0, b"data", 0).to_bytes(KEY);
-        growing[BLOCK_BYTES as usize..][..Footer::BYTES].copy_from_slice(&previous);
+        growing[BLOCK_LEN..][..Footer::BYTES].copy_from_slice(&previous);
         assert_eq!(end_of(&growing), (4..4, false));
     }
 }

@@ -5,7 +5,7 @@
 use super::folder::{folder_of, manifests_in, read_manifest};
 use super::report::{FileReport, Unreadable};
 use dovetail_aof::Manifest;
-use dovetail_aof::footer::{self, BLOCK_BYTES, DataEnd};
+use dovetail_aof::footer::{self, BLOCK_BYTES, BLOCK_LEN, DataEnd};
 use dovetail_backends::disk::{Layer, Layered, SystemDisk};
 use dovetail_seam::disk::{Access, Disk, DiskResult, FileId, Open};
 use dovetail_seam::persistence::SharedDisk;
@@ -51,7 +51,7 @@ pub(crate) fn find<E>(
 
 /// Whether the file of `report` seems to have a footer, but no manifest beside it has a key for that.
 pub(crate) fn lacks_key(report: &FileReport) -> bool {
-    let mut block = [0; BLOCK_BYTES as usize];
+    let mut block = [0; BLOCK_LEN];
     let at = report.bytes.saturating_sub(BLOCK_BYTES);
     let read = File::open(&report.path).and_then(|file| file.read_exact_at(&mut block, at));
     read.is_ok() && footer::resembles_footer(&block) && footer_key(&report.path).is_none()

@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use writer::Writer;
 
+#[expect(clippy::cast_possible_truncation, reason = "a small constant")]
 const AHEAD_KB: Parameter = Parameter::integer(
     "ahead-kb",
     1024,
