@@ -563,7 +563,24 @@ fn a_killed_rewrite_leaves_the_old_files(setup: &Setup) -> Result<()> {
     ensure_same(&expected, &contents(&mut server.client()?)?)
 }
 
+fn waitaof_waits_for_the_first_base_file_also_after_a_failed_write(setup: &Setup) -> Result<()> {
+    let dir = TempDir::new()?;
+    let server = ignoring_file_size_signal(setup, dir.path())?.start()?;
+    let mut client = server.client()?;
+    client.expect("SET before 1", "+OK\r\n")?;
+    let stalling = "CONFIG SET snapshot-method fork rdb-key-save-delay 600000000";
+    client.expect(stalling, "+OK\r\n")?;
+    client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+
+    limit_files(&server, Some(100_000))?;
+    let mut other = server.client()?;
+    other.send(&["SET", "large", &"x".repeat(200_000)])?;
+    await_field(&mut client, "aof_last_write_status", "err")?;
+    client.expect("WAITAOF 1 0 1", "*2\r\n:0\r\n:0\r\n")
+}
+
 one_poller!(
+    waitaof_waits_for_the_first_base_file_also_after_a_failed_write,
     a_full_disk_refuses_writes_and_not_reads,
     with_appendfsync_always_a_full_disk_refuses_writes_and_not_reads,
     a_file_size_limit_refuses_writes_and_not_reads,

@@ -1,7 +1,6 @@
 //! The append-only log: switching it on and off, `appendfsync`, rewrites, and WAITAOF.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
@@ -559,23 +558,6 @@ fn waitaof_counts_a_replica_only_after_its_first_rewrite(setup: &Setup) -> Resul
     client.expect("WAITAOF 0 1 0", "*2\r\n:0\r\n:1\r\n")
 }
 
-fn waitaof_waits_for_the_first_rewrite_also_after_a_failed_write(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
-    let mut client = server.client()?;
-    fill(&mut client)?;
-    slow_down(&mut client, 1_000_000)?;
-    client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
-
-    let pid = server.pid().to_string();
-    let limit = ["--fsize=100000", "--pid", &pid];
-    ensure!(Command::new("prlimit").args(limit).status()?.success());
-    let mut other = server.client()?;
-    other.send(&["SET", "large", &"x".repeat(200_000)])?;
-    await_field(&mut client, "aof_last_write_status", "err")?;
-    ensure!(client.say("WAITAOF 1 0 1")? == nothing());
-    Ok(())
-}
-
 fn waitaof_counts_no_replica_whose_aof_has_the_data_from_before_a_resync(
     setup: &Setup,
 ) -> Result<()> {
@@ -646,7 +628,6 @@ one_poller!(
     waitaof_replies_once_the_log_is_synced,
     waitaof_waits_for_the_first_rewrite_to_end,
     waitaof_counts_a_replica_only_after_its_first_rewrite,
-    waitaof_waits_for_the_first_rewrite_also_after_a_failed_write,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     waitaof_counts_no_replica_whose_aof_has_the_data_from_before_a_resync,
     waitaof_ends_when_the_log_is_switched_off,

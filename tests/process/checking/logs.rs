@@ -37,9 +37,9 @@ fn a_log_of_a_real_server_is_counted_command_by_command() -> Result<(), ShortErr
     json.expect(
         0,
         &[
-            r#""form": "snapshot", "log": null"#,
+            r#""form": "snapshot", "is_preallocated": false, "log": null"#,
             r#""role": "base", "snapshot": {"#,
-            r#""form": "log", "log": {"#,
+            r#""form": "log", "is_preallocated": false, "log": {"#,
             r#""role": "increment", "snapshot": null"#,
             r#""transactions": 1"#,
             r#""count": 2, "name": "INCR""#,
