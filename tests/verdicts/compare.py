@@ -39,7 +39,7 @@ class Screen:
     def __init__(self, text, record):
         self.text = " ".join(text.split())
         self.record = record
-        self.has_verdict = not re.search("(?i)no verdict", self.text[:200])
+        self.has_verdict = record is not None and not self.text.startswith("No verdict")
 
         blocks = re.findall(r"(?m)^    # (.*)\n((?:    \S.*\n)+)", text)
         self.blocks = {name: re.findall(r"(?m)^    ([a-z].*)", lines) for name, lines in blocks}

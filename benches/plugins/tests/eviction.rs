@@ -59,23 +59,24 @@ fn api(option: &str, page: &str) -> [Vec<String>; 2] {
     ]
 }
 
-/// A file as `record` writes it, for a server that began empty and has this `policy`.
-fn recording_of(commands: &[Vec<String>], policy: &str) -> String {
-    let directives = format!(r#"{{"maxmemory":"{MAXMEMORY}","maxmemory-policy":"{policy}"}}"#);
+/// A file as `record` writes it, for a server that began empty and has this value of a directive.
+fn recording_of(commands: &[Vec<String>], name: &str, value: &str) -> String {
+    let directives = format!(r#"{{"maxmemory":"{MAXMEMORY}","{name}":"{value}"}}"#);
     let start = format!(r#"{{"start":{{"left_out":0,"directives":{directives}}}}}"#);
     let line = |command: &String| format!("1.000000 [0 a] \"{}\"\n", command.replace(' ', "\" \""));
     format!("1.000000 [0 recorder] \"ECHO\" {start:?}\n")
         + &String::from_iter(commands.iter().flatten().map(line))
 }
 
-/// Starts a server whose configuration file is the block of directives on the `screen`.
-fn paste(screen: &str) -> (Server, Client) {
+/// Starts a server whose configuration file has the lines `before`, and then the block of directives on the `screen`.
+fn paste(before: &str, screen: &str) -> (Server, Client) {
     let block = screen
         .split("\n\n")
         .nth(1)
         .expect("it follows the conclusion");
     let folder = TempDir::new().expect("a folder can be made");
-    fs::write(folder.path().join("conf"), format!("{block}\n")).expect("the folder can be written");
+    fs::write(folder.path().join("conf"), format!("{before}\n{block}\n"))
+        .expect("the folder can be written");
     let port = free_port().expect("a port is free");
     let mut command = Command::new(PROGRAM);
     command.args(["serve", "conf", "--port", &port.to_string()]);
@@ -126,12 +127,12 @@ fn recorded_queue_must_not_be_evicted() {
         &String::from_iter(jobs),
     );
 
-    assert!(text.contains("Use noeviction"), "{text}");
+    assert!(text.contains("as in a job queue, use noeviction"), "{text}");
     assert!(
         text.contains("\n    maxmemory auto\n    maxmemory-policy noeviction\n"),
         "{text}"
     );
-    let (_server, mut client) = paste(&text);
+    let (_server, mut client) = paste("maxmemory-policy allkeys-lru", &text);
     client.expect("SET job 1 EX 3600", "+OK\r\n").unwrap();
     client.expect("CONFIG SET maxmemory 1", "+OK\r\n").unwrap();
     assert!(client.say("SET one more").unwrap().is_error());
@@ -144,7 +145,7 @@ fn recorded_queue_must_not_be_evicted() {
 
 #[test]
 fn recording_gets_no_directives_until_the_user_names_the_evictable_keys() {
-    let recording = recording_of(&api(" EX 3600", "html"), "volatile-lru");
+    let recording = recording_of(&api(" EX 3600", "html"), "maxmemory-policy", "volatile-lru");
     let text = run("workload=app.txt policy=volatile-lru gets=2k", &recording);
 
     assert!(
@@ -172,9 +173,14 @@ fn pasted_directives_evict_the_named_keys_and_keep_the_revoked_tokens() {
         let text = run_in(
             &folder,
             params,
-            &recording_of(&api(option, &"p".repeat(8000)), "allkeys-lru"),
+            &recording_of(
+                &api(option, &"p".repeat(8000)),
+                "maxmemory-policy-db",
+                "0 allkeys-lru",
+            ),
         );
         assert_eq!(harm(&text, advised), [false, false], "{text}");
+        assert!(text.contains("directives are for Dovetail"), "{text}");
         assert!(text.contains("%              yes\nrevoked:*"), "{text}");
 
         let [page, json] = ["eviction.html", "out.json"]
@@ -188,7 +194,7 @@ fn pasted_directives_evict_the_named_keys_and_keep_the_revoked_tokens() {
             );
         }
 
-        let (_server, mut client) = paste(&text);
+        let (_server, mut client) = paste("maxmemory-policy-db 0 allkeys-lru", &text);
         let [logouts, pages] = api(option, &"p".repeat(PAGE_BYTES));
         let select = [format!("SELECT {database}")];
         for line in logouts.iter().chain(&select).chain(&pages) {

@@ -133,7 +133,7 @@ fn start_shard(block: &str) -> Result<Vec<Node>> {
         ReservedPort::new()?,
     ];
     let mut config = format!(
-        "{}\nrepl-diskless-sync-delay 0\n{block}",
+        "{}\nrepl-diskless-sync-delay 0\nreplication-mode async\n{block}",
         PATIENCE.replace(' ', "\n").replace('=', " ")
     );
     for (port, host) in ports

@@ -169,6 +169,24 @@ fn snapshots_get_no_figures_without_the_largest_key() {
 }
 
 #[test]
+fn copies_are_a_sample_of_every_database() {
+    let server = start(&[]);
+    let fill = "for i=1,5000 do redis.call('SET',ARGV[1]..i,string.rep('x',ARGV[2]+0)) end";
+    let mut client = server.client().unwrap();
+    for (db, prefix, bytes) in [("0", "order:", "10"), ("1", "revoked:", "1000")] {
+        client.call(&["SELECT", db]).unwrap();
+        client.call(&["EVAL", fill, "0", prefix, bytes]).unwrap();
+    }
+
+    let text = record(&server, &[&url_of(&server), "--max-copy", "200kb"], || {
+        say(&server, &["PING"]);
+    });
+    assert!(text.contains("serve as a sample"), "{text}");
+    let file = fs::read_to_string(server.dir().join("app.txt")).unwrap();
+    assert!(file.contains("order:") && file.contains("revoked:"));
+}
+
+#[test]
 fn page_and_json_have_no_key_and_no_path() {
     let server = start(&[]);
     say(

@@ -18,11 +18,12 @@ use dovetail_engine::command::options::is;
 use dovetail_engine::core::KeyUse;
 use dovetail_testkit::Value;
 
-use super::cache::{ask_each, databases, measure};
+use super::cache::{Database, ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of, with_remedy};
 use crate::load::recorded::{
-    Directives, LargeKey, Mark, RECORDER, RecordedServer, Totals, is_message, is_subscription,
+    Directives, LargeKey, MEMBERS, Mark, RECORDER, RecordedServer, Totals, is_message,
+    is_subscription,
 };
 use crate::load::{Client, Endpoint, Fields};
 use crate::report::{capital, number, print_text};
@@ -44,9 +45,9 @@ const MAX_FINAL_SCAN: Duration = Duration::from_secs(5);
 
 /// The only directives that a recording notes. They also appear in the reports, so none may hold a password, a path or an address.
 #[rustfmt::skip]
-const COMPARED_DIRECTIVES: [&str; 13] = [
+const COMPARED_DIRECTIVES: [&str; 14] = [
     "poller",
-    "save", "appendonly", "appendfsync", "aof-use-rdb-preamble", "persistence-backend", "disk",
+    "save", "appendonly", "appendfsync", "no-appendfsync-on-rewrite", "aof-use-rdb-preamble", "persistence-backend", "disk",
     "maxmemory", "maxmemory-policy", "maxmemory-policy-db",
     "replication-mode", "replication-copies", "quorum-lease-ms",
 ];
@@ -162,12 +163,36 @@ impl Messages {
     }
 }
 
+/// The unfinished scan of a database.
+struct Scan {
+    db: u32,
+    cursor: Option<Vec<u8>>,
+    keys: u64,
+    seen: u64,
+}
+
+impl Scan {
+    fn of(db: &Database) -> Self {
+        Self {
+            db: db.number,
+            cursor: Some(b"0".to_vec()),
+            keys: db.keys,
+            seen: 0,
+        }
+    }
+
+    /// The keys that it has seen, per million.
+    fn progress(&self) -> u64 {
+        1_000_000 * self.seen / self.keys.max(1)
+    }
+}
+
 /// What the scan has found out about the keys.
 #[derive(Default)]
 struct Inventory {
-    /// The number of copies, and the memory of their keys.
-    copied: u64,
+    /// The memory of all copied keys, and the sample of each database.
     copied_bytes: u64,
+    samples: BTreeMap<u32, Sample>,
     /// The keys that are too large to copy, and their memory.
     large: Vec<LargeKey>,
     large_bytes: u64,
@@ -175,11 +200,22 @@ struct Inventory {
     left_out: u64,
 }
 
+/// The number of copies, and the memory of their keys.
+#[derive(Clone, Copy, Default)]
+struct Sample {
+    keys: u64,
+    bytes: u64,
+}
+
 impl Inventory {
     fn into_server(self, info: &Fields, directives: Directives) -> Result<RecordedServer> {
         let unseen = self.left_out - self.large.len() as u64;
-        let mean_bytes = self.copied_bytes / self.copied.max(1) + KEY_OVERHEAD_MAX;
-        let ordinary_bytes = (self.copied + unseen) * mean_bytes;
+        let bytes_of = |db: &Database| {
+            let sample = self.samples.get(&db.number).copied().unwrap_or_default();
+            db.keys * (sample.bytes / sample.keys.max(1) + KEY_OVERHEAD_MAX)
+        };
+        let ordinary_bytes = databases(info).iter().map(bytes_of).sum();
+
         // A large key that the scan has not reached shows as memory that the sample does not explain.
         let dataset = info
             .integer("used_memory_dataset")
@@ -256,20 +292,22 @@ impl Recorder {
     fn copy_keys(mut self, max_bytes: u64) -> Result<Self> {
         self.catch_up()?;
         let mut inventory = Inventory::default();
-        for db in databases(&self.client.info("keyspace")?) {
-            let (mut cursor, mut seen) = (Some(b"0".to_vec()), 0);
-            // A slow copy of a busy server must leave room in the file for the measured part.
-            while inventory.copied_bytes < max_bytes
-                && self.bytes < MAX_TRAFFIC_BYTES / 2
-                && let Some(names) = self.scan(db.number, &mut cursor)?
-            {
-                seen += names.len() as u64;
-                self.copy(db.number, &names, max_bytes, &mut inventory)?;
-            }
-            if cursor.is_some() {
-                inventory.left_out += db.keys.saturating_sub(seen);
-            }
+        let databases = databases(&self.client.info("keyspace")?);
+        let mut scans = Vec::from_iter(databases.iter().map(Scan::of));
+
+        // All databases advance together, so that the copies are a sample of each. A slow copy of a busy server must leave
+        // room in the file for the measured part.
+        while inventory.copied_bytes < max_bytes
+            && self.bytes < MAX_TRAFFIC_BYTES / 2
+            && let Some(scan) = scans.iter_mut().min_by_key(|scan| scan.progress())
+            && let Some(names) = self.scan(scan.db, &mut scan.cursor)?
+        {
+            scan.seen += names.len() as u64;
+            self.copy(scan.db, &names, max_bytes, &mut inventory)?;
+            scans.retain(|scan| scan.cursor.is_some());
         }
+        let unseen = scans.iter().map(|scan| scan.keys.saturating_sub(scan.seen));
+        inventory.left_out += unseen.sum::<u64>();
 
         // A command such as LMOVE goes wrong in the replay if only one of its keys has been copied. So the busiest keys are
         // copied again, together.
@@ -303,6 +341,12 @@ impl Recorder {
             if let [_, value] = self.client.ask(&["CONFIG", "GET", name])?.elements() {
                 directives.insert(name.to_owned(), value.text());
             }
+        }
+
+        // The addresses of the members are private, so only their number is noted.
+        if let [_, members] = self.client.ask(&["CONFIG", "GET", MEMBERS])?.elements() {
+            let count = members.text().split_whitespace().count();
+            directives.insert(MEMBERS.to_owned(), count.to_string());
         }
         Ok(directives)
     }
@@ -363,8 +407,10 @@ impl Recorder {
             }
             batch.push(&name[..]);
             batch_bytes += bytes;
-            inventory.copied += 1;
             inventory.copied_bytes += bytes;
+            let sample = inventory.samples.entry(db).or_default();
+            sample.keys += 1;
+            sample.bytes += bytes;
         }
         self.dump(db, &batch)
     }
@@ -553,7 +599,7 @@ fn print_gaps(server: &RecordedServer) {
     }
     if server.large_bytes > 0 {
         print_text(&format!(
-            "Large keys with {} MB are not copied, and count only by their size.",
+            "About {} MB are in large keys, or not explained by the sample. They count only by their size.",
             number(server.large_bytes as f64 / 1e6)
         ));
     }

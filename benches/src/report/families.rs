@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use dovetail_base::glob::{self, CaseFold};
+
 use super::advice::wrapped;
 use super::{Table, number, thousands};
 use crate::benchmarks::eviction::{Family, RecordedKeys};
@@ -34,6 +36,7 @@ pub(super) fn text(keys: &RecordedKeys) -> String {
             ),
             format!("    dovetail-bench eviction {workload} evictable='PATTERN'"),
         ]);
+        paragraphs.extend(overlaps(&families, &others));
     }
 
     let doubtful = families
@@ -53,6 +56,25 @@ pub(super) fn text(keys: &RecordedKeys) -> String {
         )));
     }
     paragraphs.join("\n\n")
+}
+
+/// A warning about the `shown` patterns that would also name the keys of another family, if there are any.
+fn overlaps(shown: &[&Family], others: &[&Family]) -> Option<String> {
+    let overlap = |wide: &&Family| {
+        let is_covered = |narrow: &&&Family| {
+            let (wide, narrow) = (wide.pattern.as_bytes(), narrow.pattern.as_bytes());
+            wide != narrow && glob::matches(wide, narrow, CaseFold::Sensitive)
+        };
+        let narrow = shown.iter().chain(others).find(is_covered)?;
+        Some(format!("{} also matches {}", wide.pattern, narrow.pattern))
+    };
+    let overlaps = Vec::from_iter(shown.iter().filter_map(overlap));
+    (!overlaps.is_empty()).then(|| {
+        wrapped(&format!(
+            "Warning: {}. Narrow such a pattern with ? or [...], unless all that it matches may be lost.",
+            overlaps.join(", and ")
+        ))
+    })
 }
 
 /// A line for each of the `shown` families, and one for all `others`.
@@ -103,6 +125,20 @@ fn cells(name: String, families: &[&Family]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pattern_that_covers_another_family_gets_a_warning() {
+        let families = ["user:*", "user:*:cart"].map(|pattern| Family {
+            pattern: pattern.to_owned(),
+            keys: 1,
+            ..Family::default()
+        });
+        let text = text(&RecordedKeys {
+            path: "app.txt".to_owned(),
+            families: families.into(),
+        });
+        assert!(text.contains("user:* also matches user:*:cart."), "{text}");
+    }
 
     #[test]
     fn family_of_many_small_keys_is_shown_beside_larger_ones() {

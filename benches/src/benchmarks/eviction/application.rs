@@ -95,6 +95,8 @@ pub(super) struct Application {
     /// `None` if it is only a guess which keys are cache entries.
     pub(super) other_keys: Option<OtherKeys>,
     pub(super) cache_database: Option<CacheDatabase>,
+    /// Whether the server had keys whose names are not in the recording.
+    pub(super) lacks_keys: bool,
     /// For the caption of the results.
     pub(super) description: String,
     /// Why the steps cannot rank the policies, if they cannot.

@@ -131,6 +131,8 @@ pub(crate) const OTHERS_WITH_TTL: &str = "some of the other keys have a TTL";
 pub(crate) const UNSEEN_KEYS: &str = "not all keys are known";
 /// The note of a row whose cache entries have a database for themselves already.
 pub(crate) const OWN_DATABASE: &str = "the cache has its own database";
+/// The note of a row whose database may hold other keys too, which the recording lacks.
+pub(crate) const UNCHECKED_DATABASE: &str = "only a sample of the cache's database is known";
 /// The beginning of the note of a row whose misses are no basis for a ranking.
 pub(crate) const TOO_SHORT: &str = "The replay is too short to rank the policies";
 pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
@@ -739,6 +741,9 @@ fn put_application(row: &mut Row, application: &Application, setup: &Setup) {
     }
     if matches!(application.cache_database, Some(CacheDatabase::Own(_))) {
         row.note(OWN_DATABASE);
+        if application.lacks_keys && setup.database.is_some() && others != OtherKeys::None {
+            row.note(UNCHECKED_DATABASE);
+        }
     }
 }
 

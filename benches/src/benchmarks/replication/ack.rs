@@ -81,7 +81,12 @@ pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
     if ack == DURABLE {
         let members = Vec::from_iter((1..=copies).map(|number| format!("HOST{number}:6379")));
         let list = format!("quorum-members {}", members.join(" "));
-        return owned(&[&list, "appendonly yes", "appendfsync always"]);
+        return owned(&[
+            "replication-mode quorum",
+            &list,
+            "appendonly yes",
+            "appendfsync always",
+        ]);
     }
 
     let asynchronous = "replication-mode async";

@@ -58,6 +58,8 @@ pub(crate) enum Mark {
 
 /// The values of some directives, by their names.
 pub(crate) type Directives = BTreeMap<String, String>;
+/// For this directive, [`Directives`] have the number of addresses instead of the value.
+pub(crate) const MEMBERS: &str = "quorum-members";
 
 /// The recorded server at the start of the measured part.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -71,7 +71,7 @@ impl Baseline {
             "Among setups with the same guarantee, a change is advised only if it certainly saves {WORTH_A_CHANGE_PERCENT} % {costs}."
         );
         if !self.allows_change {
-            text += " This run was disturbed, so it overrules no default.";
+            text += " This run was disturbed, so its timings have not chosen among them.";
         }
         if self.is_recorded && !rows.iter().any(|row| self.is(row)) {
             text += &format!(

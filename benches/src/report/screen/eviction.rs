@@ -10,7 +10,8 @@ use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
 use super::{Advice, Screen, directives_of, name_cell, with_short_names, with_unit};
 use crate::benchmarks::eviction::{
     CPU, EVICTABLE, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
-    PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNSEEN_KEYS,
+    PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNCHECKED_DATABASE,
+    UNSEEN_KEYS,
 };
 use crate::benchmarks::replay::WORKLOAD;
 use crate::record::{Row, Section};
@@ -46,9 +47,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         rows: &rows,
     };
     let advice = match first.scenario.given(WORKLOAD.name) {
-        _ if !is_cache => {
-            advisor.no_eviction("nothing shows that the application can recompute a lost key.")
-        }
+        _ if !is_cache => advisor.without_cache(),
         Some(_) if first.scenario.given(EVICTABLE.name).is_none() => advisor.ranking_only(),
         _ => advisor.for_cache(),
     };
@@ -62,6 +61,9 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         )
     };
     let mut explanation = vec![ABOUT_SCOPES.to_owned(), columns.to_owned()];
+    if !section.recorded_directives.is_empty() && !rows.iter().any(is_present) {
+        explanation.push("The setup of the recorded server was not measured.".to_owned());
+    }
     if !advice.directives.is_empty() && advisor.maxmemory() == AUTO {
         explanation.push(ABOUT_AUTO.to_owned());
     }
@@ -162,6 +164,8 @@ fn table_of_cache(rows: &[Row]) -> Table {
     for row in rows {
         let lost = if has(row, LOST) {
             format!("{} of {}", count(row, LOST), count(row, PERMANENT_KEYS))
+        } else if row.has_note(UNCHECKED_DATABASE) {
+            "none in the sample".to_owned()
         } else if row.has_note(PROTECTS) {
             "none".to_owned()
         } else {
@@ -236,16 +240,17 @@ impl<'a> Advisor<'a> {
     /// All lines that turn the present setup into `setup`.
     fn directives(&self, setup: &Setup) -> Vec<String> {
         let mut lines = vec![format!("{MAXMEMORY} {}", self.maxmemory())];
+        // The lines of this directive add up, so an earlier one would let another database evict.
+        let of_databases = self.section.recorded_directives.get(POLICY_OF_DATABASES);
+        if of_databases.is_some_and(|pairs| !pairs.is_empty()) {
+            lines.push(format!("{POLICY_OF_DATABASES} \"\""));
+        }
         lines.extend(
             setup
                 .directives()
                 .iter()
                 .map(|(name, value)| format!("{name} {value}")),
         );
-        let of_databases = self.section.recorded_directives.get(POLICY_OF_DATABASES);
-        if setup.database.is_none() && of_databases.is_some_and(|pairs| !pairs.is_empty()) {
-            lines.push(format!("{POLICY_OF_DATABASES} \"\""));
-        }
         lines
     }
 
@@ -255,18 +260,35 @@ impl<'a> Advisor<'a> {
         advice.recommend(&row.system, text, lines);
     }
 
+    /// For a recording that shows no cache. A cache that had no misses looks the same, so a server that evicts may be right.
+    fn without_cache(&self) -> Advice {
+        if self.never_evicts() {
+            return self
+                .no_eviction("nothing shows that the application can recompute a lost key.");
+        }
+        self.recommend_no_eviction(format!(
+            "If no key may be lost, as in a job queue, use {NO_EVICTION}, with enough memory for all data: a full server then \
+             refuses writes. Nothing shows that the application can recompute a lost key, but a cache without misses looks the \
+             same. For a cache, keep your policy, and name its keys with evictable=PATTERN to compare others."
+        ))
+    }
+
+    /// Whether the recorded server is known to have `noeviction`.
+    fn never_evicts(&self) -> bool {
+        let mut rows = self.rows.iter();
+        rows.any(|row| is_present(row) && setup_of(row).policy == NO_EVICTION)
+    }
+
     fn no_eviction(&self, reason: &str) -> Advice {
-        let row = self
-            .rows
-            .iter()
-            .find(|row| setup_of(row).policy == NO_EVICTION);
-        let verb = if row.is_some_and(is_present) {
-            "Keep"
-        } else {
-            "Use"
-        };
-        let text = format!("{verb} {NO_EVICTION}, with enough memory for all data: {reason}");
-        let Some(row) = row else {
+        let verb = if self.never_evicts() { "Keep" } else { "Use" };
+        self.recommend_no_eviction(format!(
+            "{verb} {NO_EVICTION}, with enough memory for all data: {reason}"
+        ))
+    }
+
+    fn recommend_no_eviction(&self, text: String) -> Advice {
+        let mut rows = self.rows.iter();
+        let Some(row) = rows.find(|row| setup_of(row).policy == NO_EVICTION) else {
             return Advice::without_verdict(text);
         };
         let mut advice = Advice::default();
@@ -367,7 +389,7 @@ impl<'a> Advisor<'a> {
         let action = match setup_of(row).database {
             _ if is_present(row) => format!("Keep {name}"),
             Some(db) if !row.has_note(OWN_DATABASE) => {
-                format!("Move the cache entries to database {db}, and use {name}")
+                format!("Move the cache to database {db}, and use {name}")
             }
             _ => format!("Use {name}"),
         };
@@ -411,15 +433,25 @@ fn guarantee(row: &Row, is_recording: bool) -> String {
         return text.to_owned();
     };
 
+    let step = if row.has_note(UNCHECKED_DATABASE) {
+        " The recording has only a sample of its keys, so first make sure that it holds nothing else.".to_owned()
+    } else if row.has_note(OWN_DATABASE) {
+        String::new()
+    } else {
+        format!(
+            " First point the cache's clients to it, as in redis://HOST/{db}, and delete the old entries: they could \
+             not be evicted."
+        )
+    };
     let reason = if row.has_note(OTHERS_WITH_TTL) {
         " A volatile policy is not safe, because some of the other keys have a TTL too."
     } else if row.has_note(UNSEEN_KEYS) {
-        " A volatile policy is not known to be safe, because the recording does not show all other keys. If there are none, \
-         say so with evictable='*'."
+        " A volatile policy is not known to be safe, because the recording does not show all other keys. If every \
+         key on this server may be lost, say so with evictable='*'."
     } else {
         ""
     };
-    format!("It can evict any key of database {db}, and no other.{reason}")
+    format!("It can evict any key of database {db}, and no other.{step}{reason}")
 }
 
 #[cfg(test)]
@@ -521,6 +553,19 @@ mod tests {
                 text.contains("maxmemory 4000 ") && text.contains("allkeys-lru (present)"),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn database_of_which_only_a_sample_is_known_gets_no_promise() {
+        let notes = &[PROTECTS, OWN_DATABASE, UNCHECKED_DATABASE];
+        let rows: [Measured; 2] = [
+            ("allkeys-lru", 8.0, 0.0, &[]),
+            ("allkeys-lru database=1", 9.0, 0.0, notes),
+        ];
+        let text = text_of(DECLARED, None, &rows);
+        for part in ["make sure that it holds nothing else", "none in the sample"] {
+            assert!(text.contains(part), "{text}");
         }
     }
 

@@ -17,6 +17,7 @@ use super::advice::wrapped;
 use super::bars::Group;
 use super::{INVALID, Table, thousands};
 use crate::benchmarks;
+use crate::benchmarks::replay::WORKLOAD;
 use crate::record::{Row, Section};
 use crate::server::Kind;
 use crate::sweep;
@@ -70,6 +71,19 @@ impl Advice {
         self.choices.push(name.to_owned());
     }
 
+    /// Says what would happen if the directives were pasted into Redis.
+    fn warn_about_redis(&mut self) {
+        if self.directives.is_empty() {
+            return;
+        }
+        let mut text = "These figures and directives are for Dovetail. Redis and Valkey know only some of the directives.".to_owned();
+        if self.directives.iter().any(|line| line == "appendonly yes") {
+            text += " They restart empty if `appendonly yes` is new in their file, so first set it with CONFIG SET, and wait \
+                for the rewrite.";
+        }
+        self.conclusion.push(text);
+    }
+
     fn is_choice(&self, row: &Row) -> bool {
         self.choices.contains(&row.system)
     }
@@ -86,13 +100,21 @@ impl Advice {
 impl Screen {
     /// `None` for a section of another benchmark, or one that does not fit this form.
     pub(super) fn of(section: &Section) -> Option<Self> {
-        match section.benchmark.as_str() {
+        let mut screen = match section.benchmark.as_str() {
             benchmarks::persistence::NAME => persistence::screen(section),
             benchmarks::eviction::NAME => eviction::screen(section),
             benchmarks::pollers::NAME => pollers::screen(section),
             benchmarks::replication::modes::NAME => replication::screen(section),
             _ => None,
+        }?;
+
+        // Only Dovetail has this directive.
+        let may_be_redis = !section.recorded_directives.contains_key("poller");
+        let is_recording = |row: &Row| row.scenario.given(WORKLOAD.name).is_some();
+        if may_be_redis && section.rows.iter().any(is_recording) {
+            screen.advice.warn_about_redis();
         }
+        Some(screen)
     }
 
     /// The text for the terminal, which ends with the `warnings`.

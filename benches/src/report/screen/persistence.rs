@@ -15,7 +15,7 @@ use crate::benchmarks::persistence::power_failure::{
 use crate::benchmarks::replay::{self, SAMPLE};
 use crate::parameters::owned;
 use crate::record::{Row, Section};
-use crate::report::Table;
+use crate::report::{Table, thousands};
 
 /// A column of the table, by which backends are also chosen.
 struct Cost {
@@ -32,7 +32,7 @@ struct Cost {
 static COSTS: [Cost; 4] = [
     Cost { heading: "write latency", label: P50, unit: "us", factor: |_| 1.0, negligible: 15.0 },
     Cost { heading: "CPU time", label: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 1.0 },
-    Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 10.0 },
+    Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 60.0 },
     Cost { heading: "restart", label: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.5 },
 ];
 
@@ -44,9 +44,21 @@ const USUAL_LOSS_SECONDS: f64 = 2.0;
 /// The directives that select a backend which `docs/support.md` calls experimental.
 const EXPERIMENTAL: [&str; 2] = ["disk direct", "persistence-backend checkpoint"];
 
+/// The directives whose other values would change what a block does, with their defaults.
+const RESETS: [(&str, &str); 3] = [
+    ("persistence-backend", "auto"),
+    ("disk", "system"),
+    (NO_SYNC_ON_REWRITE, "no"),
+];
+const NO_SYNC_ON_REWRITE: &str = "no-appendfsync-on-rewrite";
+
+const RDB: &str = "rdb";
+const DEFAULT_SAVE_RULES: &str = "3600 1 300 100 60 10000";
 /// The row without persistence.
 const NONE: &str = "none";
 
+const NO_SNAPSHOTS: &str = "There is no verdict on snapshots, because the recording lacks keys that they would write. Run BGSAVE \
+    on your server, and compare the size of the file with the disk writes below.";
 const NO_DISK: &str = "No verdict: the kernel counts no written bytes in this directory, so an fsync may cost nothing there. \
     Choose a disk with --dir.";
 
@@ -89,8 +101,8 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     }
 
-    let baseline = Baseline::new(section, recorded_backend(section), "rdb");
-    let advice = match obstacle(&rows) {
+    let baseline = Baseline::new(section, recorded_backend(section), RDB);
+    let mut advice = match obstacle(&rows) {
         Some(obstacle) => Advice::without_verdict(obstacle),
         None => Adviser {
             section,
@@ -99,6 +111,10 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         }
         .advice(),
     };
+    if first.has_note(NO_DATASET) {
+        advice.conclusion.push(NO_SNAPSHOTS.to_owned());
+    }
+
     let mut explanation = explanation(&rows);
     explanation.push(rule(&rows, &baseline));
     let chart = [&COSTS[0], &COSTS[2]].map(|cost| {
@@ -125,21 +141,29 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
 fn recorded_backend(section: &Section) -> Option<String> {
     let value = |name| section.recorded_directives.get(name).map(String::as_str);
     if value("appendonly")? == "no" {
-        return Some(
-            if value("save")?.is_empty() {
-                NONE
-            } else {
-                "rdb"
-            }
-            .to_owned(),
-        );
+        let name = if value("save")?.is_empty() { NONE } else { RDB };
+        return Some(name.to_owned());
     }
-    let format = match (value("disk"), value("aof-use-rdb-preamble")) {
-        (Some("direct"), _) => "direct",
-        (_, Some("no")) => "aof",
+
+    let format = match value("persistence-backend") {
+        _ if value("disk") == Some("direct") => "direct",
+        Some(name) if name != "auto" => name,
+        _ if value("aof-use-rdb-preamble") == Some("no") => "aof",
         _ => "hybrid",
     };
-    Some(format!("{format}-{}", value("appendfsync")?))
+    let mut name = format!("{format}-{}", value("appendfsync")?);
+    if value(NO_SYNC_ON_REWRITE) == Some("yes") {
+        name += &format!(" with {NO_SYNC_ON_REWRITE}");
+    }
+    Some(name)
+}
+
+/// The seconds that a write can stay unsaved under these `rules` of the directive `save`. `None` if there is no limit.
+fn longest_unsaved(rules: &str) -> Option<u32> {
+    let numbers = Vec::from_iter(rules.split(' ').map_while(|word| word.parse().ok()));
+    let rules = numbers.as_chunks().0.iter();
+    let for_any_write = rules.filter(|[_, changes]: &&[u32; 2]| *changes <= 1);
+    for_any_write.map(|[seconds, _]| *seconds).min()
 }
 
 /// Why the rows allow no verdict, if they do not.
@@ -214,6 +238,8 @@ impl<'a> Adviser<'a> {
             return Advice::without_verdict("No verdict: the loss of these backends is not known.");
         }
 
+        advice.conclusion.extend(self.loss_of_save_rules());
+
         // A cache may do without persistence on purpose.
         let is_kept = |row: &&Row| self.baseline.is(row) && row.system == NONE;
         if let Some(row) = self.rows.iter().find(is_kept) {
@@ -224,6 +250,26 @@ impl<'a> Adviser<'a> {
             advice.recommend(NONE, text, owned(&["appendonly no", "save \"\""]));
         }
         advice
+    }
+
+    /// A warning if the baseline takes snapshots, and can lose more than its row says.
+    fn loss_of_save_rules(&self) -> Option<String> {
+        let mut rows = self.rows.iter();
+        let row = rows.find(|row| self.baseline.is(row) && row.system == RDB)?;
+        let (whose, rules) = match self.section.recorded_directives.get("save") {
+            Some(rules) => ("Your", rules.as_str()),
+            None => ("The default", DEFAULT_SAVE_RULES),
+        };
+
+        let period = row.scenario.number_of("period").ceil();
+        let loss = match longest_unsaved(rules) {
+            Some(seconds) if f64::from(seconds) <= period => return None,
+            Some(seconds) => format!("up to {} s of writes", thousands(&seconds.to_string())),
+            None => "writes of any age".to_owned(),
+        };
+        Some(format!(
+            "{whose} save rules can lose {loss}. The row {RDB} saves every {period} s."
+        ))
     }
 
     /// Recommends a backend that loses more than a second, unless it saves too little compared with the `safer` one.
@@ -249,22 +295,21 @@ impl<'a> Adviser<'a> {
     fn recommend(&self, advice: &mut Advice, row: &Row, reason: &str) {
         let need = match loss_of(row) {
             Some(0.0) => "To lose nothing".to_owned(),
-            _ => format!("To lose at most {} of writes", loss_text(row)),
+            _ => format!("If you can lose about {} of writes", loss_text(row)),
         };
         let occasion = if advice.choices.is_empty() {
             " in a power failure"
         } else {
             ""
         };
-        let mut text = format!("{need}{occasion}, {}", self.baseline.choose(row));
-        // The default rules save less often, unless the server is busy.
-        if matches!(Loss::of(row), Some(Loss::SinceSave(_))) {
-            text += &format!(
-                ", with a save every {} s",
-                row.scenario.number_of("period").ceil()
-            );
-        }
-        text += &format!(".{reason}");
+        // A server that takes snapshots already may have other save rules.
+        let choice = if matches!(Loss::of(row), Some(Loss::SinceSave(_))) {
+            let period = row.scenario.number_of("period").ceil();
+            format!("use {}, with a save every {period} s", row.system)
+        } else {
+            self.baseline.choose(row)
+        };
+        let mut text = format!("{need}{occasion}, {choice}.{reason}");
 
         let rivals = self.losing(|loss| Some(loss) == loss_of(row)).into_iter();
         let mut experimental = rivals.filter(|rival| self.is_experimental(rival));
@@ -353,6 +398,14 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
             row.scenario.number_of("period").ceil()
         ));
     }
+
+    for (name, default) in RESETS {
+        let recorded = section.recorded_directives.get(name);
+        let is_set = lines.iter().any(|line| line.starts_with(name));
+        if recorded.is_some_and(|value| value != default) && !is_set {
+            lines.push(format!("{name} {default}"));
+        }
+    }
     lines
 }
 
@@ -413,7 +466,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     }
 
     let mut columns =
-        "\"Can lose\" is the worst case, checked with an emulated power failure. The latency is a median.".to_owned();
+        "\"Can lose\" is the most that an emulated power failure took. A slow disk adds to it. The latency is a median.".to_owned();
     if rows.iter().any(|row| row.metric(RESTART).is_some()) {
         columns += " The restart loads a log that is halfway to its next rewrite.";
     }
@@ -455,8 +508,7 @@ fn scaling(rows: &[Row]) -> String {
             " Their cost is scaled up to the keys that the server had at the end of the recording.";
     }
     if rows[0].has_note(NO_DATASET) {
-        text +=
-            " The file lacks the keys that they would write, so there is no verdict on snapshots.";
+        text += " Those lack the keys that were not recorded.";
     }
     text
 }
@@ -487,7 +539,7 @@ mod tests {
     fn a_change_or_a_larger_loss_needs_a_certain_benefit_without_a_drawback() {
         let (second, minute) = (Loss::SinceSync(0.9), Loss::SinceSave(60.0));
         let safe = "To lose nothing in a power failure, use hybrid.";
-        let usual = "To lose at most 1 s of writes in a power failure, use other. To lose nothing, use hybrid.";
+        let usual = "If you can lose about 1 s of writes in a power failure, use other. To lose nothing, use hybrid.";
         let refusal = format!(
             "{safe} Do not accept the larger loss of other: this run shows no saving that is worth it."
         );
@@ -495,8 +547,8 @@ mod tests {
         let cases = [
             (second, 10.0, 0.0, 50.0, &*format!("{usual} That raises the write latency from 45 us to 450 us.")),
             (second, 60.0, 0.9, 50.0, usual),
-            (minute, 100.0, 0.0, 5.0, &format!("{safe} To lose at most 60 s of writes, use other, with a save every 60 s. \
-                That lowers the disk writes from 50 MB/min to 5.0 MB/min.")),
+            (minute, 100.0, 0.0, 5.0, &format!("{safe} If you can lose about 60 s of writes, use other, with a save every 60 s. \
+                That lowers the disk writes from 90 MB/min to 5.0 MB/min.")),
             (minute, 10.0, 0.0, 500.0, &refusal),
             (minute, 90.0, 0.0, 50.0, &refusal),
             (Loss::Nothing, 85.0, 0.3, 50.0, safe),
@@ -506,7 +558,7 @@ mod tests {
         for (loss, p50, noise, written, expected) in cases {
             let rows = [
                 backend("other", loss, p50, noise, written),
-                backend("hybrid", Loss::Nothing, 100.0, 0.0, 50.0),
+                backend("hybrid", Loss::Nothing, 100.0, 0.0, 90.0),
             ];
             let text = text_of(screen, &rows);
             assert_eq!(text.split(" #").next(), Some(expected));
@@ -517,7 +569,7 @@ mod tests {
     fn a_few_megabytes_are_not_worth_a_minute_of_writes() {
         let rows = [
             backend("rdb", Loss::SinceSave(60.0), 50.0, 0.0, 0.1),
-            backend("hybrid-everysec", Loss::SinceSync(0.9), 50.0, 0.0, 3.0),
+            backend("hybrid-everysec", Loss::SinceSync(0.9), 50.0, 0.0, 30.0),
         ];
         let text = text_of(screen, &rows);
         assert!(
@@ -547,6 +599,29 @@ mod tests {
 
         assert!(text_of(screen, &rows(50.0)).contains("use aof-everysec"));
         assert!(text_in(disturbed(), screen, &rows(50.0)).contains("use hybrid-everysec"));
+    }
+
+    #[test]
+    fn a_present_setup_does_not_get_the_guarantee_of_a_similar_row() {
+        let rows = [
+            backend("rdb", Loss::SinceSave(60.0), 10.0, 0.0, 1.0),
+            backend("hybrid-always", Loss::Nothing, 100.0, 0.0, 50.0),
+        ];
+        let text = |directives| text_in(recorded(directives), screen, &rows);
+
+        let rarely = text(&[("appendonly", "no"), ("save", "900 1 60 10000")]);
+        assert!(rarely.contains("rules can lose up to 900 s"), "{rarely}");
+        let often = text(&[("appendonly", "no"), ("save", "60 1")]);
+        assert!(!often.contains("rules can lose"), "{often}");
+
+        let unsynced = text(&[
+            ("appendonly", "yes"),
+            ("appendfsync", "always"),
+            (NO_SYNC_ON_REWRITE, "yes"),
+        ]);
+        for part in ["use hybrid-always", "no-appendfsync-on-rewrite no"] {
+            assert!(unsynced.contains(part), "{unsynced}");
+        }
     }
 
     #[test]
@@ -603,7 +678,7 @@ mod tests {
             backend("rdb", Loss::SinceSave(60.0), 10.0, 0.0, 1.0),
             backend("hybrid", Loss::Nothing, 100.0, 0.0, 50.0),
         ];
-        assert!(text_of(screen, &rows).contains("keep rdb, the default"));
+        assert!(text_of(screen, &rows).contains("use rdb"));
 
         rows[0].note(NO_DATASET);
         let text = text_of(screen, &rows);

@@ -10,6 +10,7 @@ use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::modes::{
     LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, UNDELAYED,
 };
+use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
 use crate::plugins::{DURABLE, LEASE, LOG, WAIT};
 use crate::record::{Row, Section, distinct};
@@ -23,9 +24,9 @@ const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", L
 const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 
 const WITHOUT_DURABLE: &str = "These setups have no AOF, so a power failure of all servers loses acknowledged writes. \
-    The mode durable prevents that, but this run has no valid result for it.";
-const ABOUT_HOSTS: &str = "In the directives, HOST1 and the like stand for your servers. On separate machines, they also need a \
-    password: see docs/operations/failover.md.";
+    The mode durable prevents that, but this run has not measured it, or its disk was too slow.";
+const ABOUT_HOSTS: &str = "A block replaces your present lines for replication, including replicaof and quorum-members. HOST1 and the \
+    like stand for your servers. On separate machines, they also need a password: see docs/operations/failover.md.";
 
 /// When each mode acknowledges a write.
 const MODES: [(&str, &str); 7] = [
@@ -98,10 +99,11 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
 /// The name of the row for the recorded server's directives, if they are known.
 fn recorded_mode(section: &Section) -> Option<String> {
     let value = |name| section.recorded_directives.get(name).map(String::as_str);
-    let is_durable = value("appendonly") == Some("yes") && value("appendfsync") == Some("always");
+    let has_members = value(MEMBERS).is_some_and(|count| count != "0");
+    let is_synced = value("appendonly") == Some("yes") && value("appendfsync") == Some("always");
     let has_lease = value("quorum-lease-ms").is_some_and(|length| length != "0");
     let mode = match value("replication-mode")? {
-        "quorum" if is_durable => DURABLE,
+        "quorum" if has_members && is_synced => DURABLE,
         "quorum" if has_lease => LEASE,
         mode => mode,
     };
@@ -241,7 +243,7 @@ fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
         remarks += " You must fail over by hand, because Sentinel does not manage this mode.";
         recommend(
             row,
-            "If only one server fails at a time, and no write may be lost",
+            "To lose no acknowledged write if one server fails",
             remarks,
         );
     }
@@ -414,6 +416,17 @@ mod tests {
         let text = text_in(section, screen, &rows(&[QUORUM, (LEASE, QUORUM.1)]));
         assert!(text.contains("keep lease, your present setup"), "{text}");
 
+        for (members, advice) in [("0", "use durable"), ("3", "keep durable")] {
+            let section = recorded(&[
+                ("replication-mode", "quorum"),
+                ("appendonly", "yes"),
+                ("appendfsync", "always"),
+                (MEMBERS, members),
+            ]);
+            let text = text_in(section, screen, &rows(&[QUORUM, (DURABLE, QUORUM.1)]));
+            assert!(text.contains(advice), "{text}");
+        }
+
         let text = text_in(
             disturbed(),
             screen,
@@ -428,7 +441,8 @@ mod tests {
         rows[0].invalidate("the offered load was not sustained");
         let text = text_of(screen, &rows);
         assert!(
-            text.starts_with("If only one server fails") && text.contains("no AOF"),
+            text.starts_with("To lose no acknowledged write if one server fails")
+                && text.contains("no AOF"),
             "{text}"
         );
     }

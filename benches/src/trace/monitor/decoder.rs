@@ -143,7 +143,11 @@ impl Decoder {
             let own_args = (key.index..end).map(|index| args.get(index).len());
             let is_whole = key.flags.intersects(KeyFlags::OW.union(KeyFlags::RM))
                 || matches!(row.spec.name, "set" | "getset" | "getdel");
-            let otherwise = if is_whole {
+            let is_destination =
+                position == 1 && matches!(row.spec.name, "rename" | "renamenx" | "copy");
+            let otherwise = if is_destination {
+                self.expiry_of_key(line.db, args.get(1))
+            } else if is_whole {
                 Expiry::Clear
             } else {
                 Expiry::Keep
@@ -160,6 +164,12 @@ impl Decoder {
             }));
         }
         mentions
+    }
+
+    fn expiry_of_key(&self, db: u32, name: &[u8]) -> Expiry {
+        let state = self.keys.get(&KeyAccess::id_of(DbIndex(db), xxh3_64(name)));
+        let expire_time = state.and_then(|state| state.expire_time);
+        expire_time.map_or(Expiry::Clear, Expiry::At)
     }
 
     /// Applies a mention to its key. `measured` is what the server has reported about the key shortly afterwards.

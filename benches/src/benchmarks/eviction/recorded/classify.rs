@@ -15,8 +15,8 @@ const CACHE_KEYS_MIN: usize = 20;
 const REUSED_READS: u32 = 3;
 /// Clients that miss a key together all store it within this many microseconds.
 const STAMPEDE_MICROS: u64 = 100_000;
-/// A new session looks like a refill. So a family is irreplaceable if it has one such key for this many refilled ones.
-const REFILLS_PER_IRREPLACEABLE_MAX: usize = 10;
+/// A new session looks like a refill. So a family looks like state if it has one permanent key for this many refilled ones.
+const REFILLS_PER_PERMANENT_MAX: usize = 10;
 
 /// What the recording shows about a key. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ struct Members {
 
 impl Members {
     const fn are_written_like_state(self) -> bool {
-        self.permanent * REFILLS_PER_IRREPLACEABLE_MAX > self.refilled
+        self.permanent * REFILLS_PER_PERMANENT_MAX > self.refilled
     }
 
     /// What the family's keys are. `None` if it is too small to tell.

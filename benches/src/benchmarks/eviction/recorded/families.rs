@@ -1,6 +1,6 @@
 //! Groups the keys of a recording into families, such as `session:*`, so that the user can say which may be lost.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// A word of a name ends with one of these. An ID goes on to the end of its word, so it can contain the joiners.
 const SEPARATORS: &[u8] = b":./|";
@@ -36,7 +36,16 @@ impl Family {
 
 /// The pattern of each name.
 pub(super) fn patterns_of<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
-    let masked = Vec::from_iter(names.map(without_ids));
+    let names = Vec::from_iter(names);
+    let prefixes_with_digits = shared_prefixes(&names);
+    let mask = |name: &&[u8]| match name.split_at(prefix_len(name)) {
+        (prefix, rest) if prefixes_with_digits.contains(prefix) => {
+            printable(prefix) + &without_ids(rest)
+        }
+        _ => without_ids(name),
+    };
+    let masked = Vec::from_iter(names.iter().map(mask));
+
     let mut keys_below: HashMap<&str, usize> = HashMap::new();
     let mut alternatives: HashMap<&str, usize> = HashMap::new();
     for (before, through) in masked.iter().flat_map(|name| prefixes(name)) {
@@ -57,6 +66,25 @@ pub(super) fn patterns_of<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<Stri
     masked.iter().map(pattern).collect()
 }
 
+/// The length of the first word with its separator; 0 if `name` has no separator.
+fn prefix_len(name: &[u8]) -> usize {
+    let separator = name.iter().position(|byte| SEPARATORS.contains(byte));
+    separator.map_or(0, |at| at + 1)
+}
+
+/// The first words that look like IDs but begin many names, such as `2fa:` and `i18n:`.
+fn shared_prefixes<'a>(names: &[&'a [u8]]) -> HashSet<&'a [u8]> {
+    let mut counts: HashMap<&[u8], usize> = HashMap::new();
+    for name in names {
+        *counts.entry(&name[..prefix_len(name)]).or_default() += 1;
+    }
+    counts.retain(|prefix, count| *count >= KEYS_OF_ID_MAX && start_of_id(prefix) == Some(0));
+    if counts.len() > ALTERNATIVES_MAX {
+        counts.clear();
+    }
+    counts.into_keys().collect()
+}
+
 /// For each part of `name`, the text before it and the text up to its end.
 fn prefixes(name: &str) -> impl Iterator<Item = (&str, &str)> {
     let ends_part = |byte: &u8| SEPARATORS.contains(byte) || JOINERS.contains(byte);
@@ -67,21 +95,33 @@ fn prefixes(name: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Replaces each word with a digit by `*`. What a terminal, a shell or a list of patterns would misread becomes `?`.
-fn without_ids(name: &[u8]) -> String {
-    let printable = |&byte: &u8| {
-        let is_plain = byte.is_ascii_graphic() && !b"*[]\\,'".contains(&byte);
-        if is_plain { char::from(byte) } else { '?' }
-    };
+/// Each byte that a terminal, a shell or a list of patterns would misread becomes `?`.
+fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            let is_plain = letter.is_alphanumeric() || letter.is_ascii_graphic();
+            if is_plain && !"*[]\\,'".contains(letter) {
+                text.push(letter);
+            } else {
+                text += &"?".repeat(letter.len_utf8());
+            }
+        }
+        text += &"?".repeat(chunk.invalid().len());
+    }
+    text
+}
 
+/// Replaces each word with a digit by `*`.
+fn without_ids(name: &[u8]) -> String {
     let mut pattern = String::new();
     for piece in name.split_inclusive(|byte| SEPARATORS.contains(byte)) {
         let separator = piece.last().filter(|byte| SEPARATORS.contains(byte));
         let word = &piece[..piece.len() - usize::from(separator.is_some())];
         let id = start_of_id(word);
-        pattern.extend(word[..id.unwrap_or(word.len())].iter().map(printable));
+        pattern += &printable(&word[..id.unwrap_or(word.len())]);
         pattern.extend(id.map(|_| '*'));
-        pattern.extend(separator.map(printable));
+        pattern.extend(separator.copied().map(char::from));
     }
     pattern
 }
@@ -114,6 +154,7 @@ mod tests {
             (":1:sessions.cachek2x", ":*:sessions.*"),
             ("celery-task-meta-c41e07aa-77b0", "celery-task-meta-*"),
             ("a b,[c]\x1b", "a?b??c??"),
+            ("сессия:17", "сессия:*"),
             ("orders", "orders"),
         ] {
             assert_eq!(patterns_of([name.as_bytes()].into_iter()), [pattern]);
@@ -123,6 +164,15 @@ mod tests {
                 CaseFold::Sensitive
             ));
         }
+    }
+
+    #[test]
+    fn prefix_of_many_names_is_no_id() {
+        let names = ["2fa", "i18n"].map(|prefix| (0..30).map(move |id| format!("{prefix}:{id}")));
+        let names = Vec::from_iter(names.into_iter().flatten());
+        let mut patterns = patterns_of(names.iter().map(String::as_bytes));
+        patterns.dedup();
+        assert_eq!(patterns, ["2fa:*", "i18n:*"]);
     }
 
     #[test]

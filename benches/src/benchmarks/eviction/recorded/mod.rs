@@ -187,6 +187,7 @@ fn derive(reader: impl BufRead, limit: usize, evictable: &[&str]) -> Result<Appl
     let factor = scale_up(&mut application, budget);
     application.description = recorded.description(factor);
     application.too_short = recorded.too_short(&application, limit);
+    application.lacks_keys = recorded.left_out.is_none() || recorded.server.unseen_keys() > 0;
     application.families = recorded.families;
     application.directives = recorded.server.directives;
     Ok(application)
@@ -425,9 +426,10 @@ impl Recorded {
     /// The caption of a replay whose values are `factor` times larger than recorded.
     fn description(&self, factor: u32) -> String {
         let ends = self.requests.first().zip(self.requests.last());
+        let micros = ends.map_or(0, |(first, last)| last.micros.saturating_sub(first.micros));
         let mut text = format!(
-            "Replayed {:.0} s of the recording. Strings stand in for the values",
-            ends.map_or(0, |(first, last)| last.micros.saturating_sub(first.micros)) as f64 / 1e6,
+            "Replayed {} s of the recording. Strings stand in for the values",
+            micros.div_ceil(1_000_000),
         );
         if factor > 1 {
             text += &format!(", made {factor} times larger because there is too little data");

@@ -96,6 +96,7 @@ fn user_decides_which_keys_are_entries_and_all_others_are_protected() {
     let cases = [
         (0, "GET revoked:1,SET revoked:1 v EX 3600", "page:*", OtherKeys::WithTtl, "Check Store"),
         (0, "SET revoked:1 v;EXPIRE revoked:1 99999", "page:*", OtherKeys::WithTtl, "Check Store Check Store"),
+        (0, "SETEX page:a 99999 v,RENAME page:a token", "page:*", OtherKeys::WithTtl, "Refill Read"),
         (0, &checks, "page:*", OtherKeys::Unseen, "Read"),
         (0, "LPUSH orders 1", "page:*", OtherKeys::WithoutTtl, "Check Store"),
         (0, "SET home v;GET home", "page:*,home", OtherKeys::None, "Refill Lookup"),
