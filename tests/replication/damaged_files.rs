@@ -2,8 +2,8 @@
 
 use crate::shard::{Shard, await_field, await_serving};
 use anyhow::{Result, bail, ensure};
-use dovetail_tests::durable::{field, start_in_dir};
-use dovetail_tests::replicas::await_same_offset;
+use dovetail_tests::durable::{aof_folder, field, start_in_dir};
+use dovetail_tests::replicas::{await_same_offset, replicate_from};
 use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, one_poller};
 use std::fs;
@@ -17,6 +17,7 @@ one_poller! {
     a_primary_with_a_truncated_aof_gets_the_writes_back,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_member_with_a_truncated_aof_has_no_vote,
+    a_member_is_not_durable_while_its_aof_lacks_a_full_resync,
     switching_to_quorum_protects_the_data_that_are_there,
 }
 
@@ -110,6 +111,28 @@ fn a_primary_with_a_truncated_aof_gets_the_writes_back(setup: &Setup) -> Result<
     primary
         .client()?
         .expect("GET balance", "$10\r\n1000-coins\r\n")
+}
+
+fn a_member_is_not_durable_while_its_aof_lacks_a_full_resync(setup: &Setup) -> Result<()> {
+    let mut shard = Shard::start(with_aof(setup), "quorum")?;
+    drop(shard.servers.remove(2));
+    let mut member = shard.launch.start()?;
+
+    // No new AOF can begin while a file stands in place of its directory.
+    let (folder, moved) = (aof_folder(member.dir()), member.dir().join("moved"));
+    fs::rename(&folder, &moved)?;
+    fs::write(&folder, "")?;
+    replicate_from(&member, shard.servers[0].port())?;
+    member.wait_log("Can't begin a new AOF after a full resync")?;
+    await_field(&member, "quorum_complete", |value| value == "1")?;
+    shard.servers[0].client()?.expect(WRITE, OK)?;
+    await_same_offset(&[&shard.servers[0], &member])?;
+    ensure!(field(&mut member.client()?, "quorum_durable")? == "0");
+
+    fs::remove_file(&folder)?;
+    fs::rename(&moved, &folder)?;
+    await_field(&member, "quorum_durable", |value| value == "1")?;
+    Ok(())
 }
 
 fn a_member_with_a_truncated_aof_has_no_vote(setup: &Setup) -> Result<()> {

@@ -150,6 +150,7 @@ pub(crate) fn restart_aof_if_mixed(ctx: &mut ServerCtx<'_>) {
     // The records of an open transaction belong into the log in which it has begun.
     let has_open_records = ctx.propagation.start_offset() < ctx.propagation.end_offset();
     if has_open_records || persistence.is_loading() {
+        persistence.aof_mismatch = Some(AofMismatch::Outdated);
         persistence.schedule_rewrite();
     } else {
         restart_aof(ctx);

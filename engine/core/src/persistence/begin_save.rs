@@ -163,7 +163,7 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
     ) -> Result<(), String> {
         self.history_mut(purpose).last_try = Some(context.now.monotonic);
-        if purpose == SaveKind::Base && self.has_useless_increment() {
+        if purpose == SaveKind::Base && self.has_useless_increment() && !self.has_outdated_aof() {
             let line = "Removing the temp incr aof file: the first rewrite has failed, and the next one \
                         contains its changes";
             context.log(log_event::AOF_FILE_REMOVED, line);

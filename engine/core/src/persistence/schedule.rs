@@ -1,6 +1,6 @@
 //! When the server starts a save on its own: save points, automatic AOF rewrites, and postponed saves.
 
-use super::state::{AofMismatch, PersistenceState};
+use super::state::PersistenceState;
 use dovetail_base::{Micros, Now};
 use dovetail_config::{Config, DisklessLoad, SavePoint, ShutdownOptions};
 use dovetail_seam::disk::DiskError;
@@ -240,18 +240,17 @@ impl PersistenceState {
         self.progress.needs_base && self.progress.failure.is_some()
     }
 
-    /// Whether a rewrite must start now because the AOF lacks a base file of this dataset. False during the delay
-    /// after a failed attempt.
+    /// Whether a rewrite must start now because the AOF lacks its base file. False during the delay after a failed
+    /// attempt.
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
         let wait = match self.delay_after_failures() {
-            Some(long) if !self.is_base_urgent() => long,
+            Some(long) if !self.is_base_urgent() && !self.has_outdated_aof() => long,
             _ => short,
         };
         let rested = |last| now.monotonic.minus(last) >= wait;
-        let is_outdated = self.keeps_aof() && self.aof_mismatch == Some(AofMismatch::Outdated);
-        (self.progress.needs_base || is_outdated) && self.rewrites.last_try.is_none_or(rested)
+        self.progress.needs_base && self.rewrites.last_try.is_none_or(rested)
     }
 
     fn save_point(&self, now: Now, changes: u64, config: &Config) -> Option<SavePoint> {

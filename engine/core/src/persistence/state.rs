@@ -263,7 +263,7 @@ pub(crate) struct PersistenceState {
 pub(super) enum AofMismatch {
     /// A full resync has failed halfway. The AOF may have the last copy of the old data.
     FailedResync,
-    /// A full resync has succeeded, but could not begin a new AOF. Rewrites are tried until one succeeds.
+    /// The dataset in memory is the valid one, but no new AOF could begin. The old one needs a new base file.
     Outdated,
 }
 
@@ -420,6 +420,12 @@ impl PersistenceState {
         self.keeps_aof() && has_base && self.aof_mismatch.is_none()
     }
 
+    /// Whether the changes go on in an AOF that begins with the dataset from before a full resync.
+    #[must_use]
+    pub(crate) fn has_outdated_aof(&self) -> bool {
+        self.aof_mismatch == Some(AofMismatch::Outdated) && self.keeps_aof()
+    }
+
     /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
     #[must_use]
     #[inline]
@@ -553,6 +559,8 @@ impl PersistenceState {
         if self.backend.is_in_transition() {
             self.advance_transition(now, &mut next);
         }
+        next.needs_base |= self.has_outdated_aof();
+
         let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
         self.aof_health = match self.aof_health {
             _ if next.failure.is_none() => AofHealth::Working,

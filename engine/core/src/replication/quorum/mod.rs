@@ -410,7 +410,8 @@ fn advance(server: &mut ServerState) {
     }
 
     let now = server.now.monotonic;
-    let is_synced = syncs_each_write(server);
+    // An outdated AOF would pair the newest marker with the data from before a full resync.
+    let is_synced = syncs_each_write(server) && !server.persistence.has_outdated_aof();
     let progress = server.persistence.progress();
     let Some(quorum) = server.replication.quorum.as_deref_mut() else {
         return;

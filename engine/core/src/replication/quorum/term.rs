@@ -447,8 +447,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     // `None` while its AOF is unusable.
     let stored = if acknowledges_from_disk(server) {
         let progress = server.persistence.progress();
-        let is_usable = server.persistence.has_complete_aof() && !progress.needs_base;
-        is_usable.then_some(progress.durable_offset)
+        (!progress.needs_base).then_some(progress.durable_offset)
     } else {
         Some(u64::MAX)
     };
