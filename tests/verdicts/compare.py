@@ -24,6 +24,8 @@ DELAY_MS = 2
 # What the owner of each cache knows: the keys that may be lost.
 EVICTABLE = {"django": ":1:fragment:*", "tokens": "page:*"}
 ROUNDS = 5
+# An application starts with a bulk load. Like the replay, a real cache needs this much traffic before its policies can be ranked.
+WARM_UP_USERS = 10_000
 # A shown figure must be within this factor of the real one.
 ERROR_MAX = 1.5
 # A recommendation is wrong if the runner-up is better by this factor in every round.
@@ -213,7 +215,8 @@ class Comparison:
             with contextlib.ExitStack() as stack:
                 server = self.server(stack, [*lines, f"maxmemory {screen.metric('maxmemory'):.0f}"])
                 application = Application(stack, self.name, server, *databases)
-                _, *rounds = [application.ask(f"{4 * application.rate} 0") for _ in range(ROUNDS + 1)]
+                application.ask(f"{WARM_UP_USERS} 0")
+                rounds = [application.ask(f"{4 * application.rate} 0") for _ in range(ROUNDS)]
                 return [100 * one["misses"] / one["lookups"] for one in rounds], application.ask("lost")["lost"]
 
         def lines_of(row):
