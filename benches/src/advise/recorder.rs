@@ -169,15 +169,18 @@ struct Scan {
     cursor: Option<Vec<u8>>,
     keys: u64,
     seen: u64,
+    /// The keys of one step. A small database has small steps, or it would weigh too much in the sample.
+    batch: u64,
 }
 
 impl Scan {
-    fn of(db: &Database) -> Self {
+    fn of(db: &Database, most_keys: u64) -> Self {
         Self {
             db: db.number,
             cursor: Some(b"0".to_vec()),
             keys: db.keys,
             seen: 0,
+            batch: (BATCH_KEYS as u64 * db.keys / most_keys.max(1)).max(1),
         }
     }
 
@@ -293,14 +296,15 @@ impl Recorder {
         self.catch_up()?;
         let mut inventory = Inventory::default();
         let databases = databases(&self.client.info("keyspace")?);
-        let mut scans = Vec::from_iter(databases.iter().map(Scan::of));
+        let most_keys = databases.iter().map(|db| db.keys).max().unwrap_or(0);
+        let mut scans = Vec::from_iter(databases.iter().map(|db| Scan::of(db, most_keys)));
 
         // All databases advance together, so that the copies are a sample of each. A slow copy of a busy server must leave
         // room in the file for the measured part.
         while inventory.copied_bytes < max_bytes
             && self.bytes < MAX_TRAFFIC_BYTES / 2
             && let Some(scan) = scans.iter_mut().min_by_key(|scan| scan.progress())
-            && let Some(names) = self.scan(scan.db, &mut scan.cursor)?
+            && let Some(names) = self.scan(scan.db, &mut scan.cursor, scan.batch)?
         {
             scan.seen += names.len() as u64;
             self.copy(scan.db, &names, max_bytes, &mut inventory)?;
@@ -351,12 +355,17 @@ impl Recorder {
         Ok(directives)
     }
 
-    /// The next names of a scan. At its end, the cursor becomes `None`.
-    fn scan(&mut self, db: u32, cursor: &mut Option<Vec<u8>>) -> Result<Option<Vec<Vec<u8>>>> {
+    /// About `count` further names of a scan. At its end, the cursor becomes `None`.
+    fn scan(
+        &mut self,
+        db: u32,
+        cursor: &mut Option<Vec<u8>>,
+        count: u64,
+    ) -> Result<Option<Vec<Vec<u8>>>> {
         let Some(position) = cursor.take() else {
             return Ok(None);
         };
-        let count = BATCH_KEYS.to_string();
+        let count = count.to_string();
         let request = vec![&b"SCAN"[..], &position, b"COUNT", count.as_bytes()];
         let reply = ask_each(&mut self.client, db, &[request])?.remove(0);
         let [next, names] = reply.elements() else {
@@ -521,7 +530,11 @@ impl Recorder {
         let deadline = Instant::now() + MAX_FINAL_SCAN;
         for db in databases(&self.client.info("keyspace")?) {
             let mut cursor = (db.expiring > 0).then(|| b"0".to_vec());
-            while Instant::now() < deadline && self.scan(db.number, &mut cursor)?.is_some() {}
+            while Instant::now() < deadline
+                && self
+                    .scan(db.number, &mut cursor, BATCH_KEYS as u64)?
+                    .is_some()
+            {}
         }
         Ok(())
     }

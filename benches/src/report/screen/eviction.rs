@@ -434,7 +434,7 @@ fn guarantee(row: &Row, is_recording: bool) -> String {
     };
 
     let step = if row.has_note(UNCHECKED_DATABASE) {
-        " The recording has only a sample of its keys, so first make sure that it holds nothing else.".to_owned()
+        " The recording has only a sample of that database, so first make sure that it holds nothing else.".to_owned()
     } else if row.has_note(OWN_DATABASE) {
         String::new()
     } else {

@@ -303,7 +303,8 @@ impl<'a> Adviser<'a> {
             ""
         };
         // A server that takes snapshots already may have other save rules.
-        let choice = if matches!(Loss::of(row), Some(Loss::SinceSave(_))) {
+        let is_kept = self.baseline.is(row) && self.loss_of_save_rules().is_none();
+        let choice = if matches!(Loss::of(row), Some(Loss::SinceSave(_))) && !is_kept {
             let period = row.scenario.number_of("period").ceil();
             format!("use {}, with a save every {period} s", row.system)
         } else {
@@ -466,7 +467,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     }
 
     let mut columns =
-        "\"Can lose\" is the most that an emulated power failure took. A slow disk adds to it. The latency is a median.".to_owned();
+        "\"Can lose\" is the worst case on this disk, checked with an emulated power failure. The latency is a median.".to_owned();
     if rows.iter().any(|row| row.metric(RESTART).is_some()) {
         columns += " The restart loads a log that is halfway to its next rewrite.";
     }
@@ -612,7 +613,10 @@ mod tests {
         let rarely = text(&[("appendonly", "no"), ("save", "900 1 60 10000")]);
         assert!(rarely.contains("rules can lose up to 900 s"), "{rarely}");
         let often = text(&[("appendonly", "no"), ("save", "60 1")]);
-        assert!(!often.contains("rules can lose"), "{often}");
+        assert!(
+            often.contains("keep rdb") && !often.contains("rules can lose"),
+            "{often}"
+        );
 
         let unsynced = text(&[
             ("appendonly", "yes"),
