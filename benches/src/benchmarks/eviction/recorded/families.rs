@@ -154,7 +154,7 @@ mod tests {
             (":1:sessions.cachek2x", ":*:sessions.*"),
             ("celery-task-meta-c41e07aa-77b0", "celery-task-meta-*"),
             ("a b,[c]\x1b", "a?b??c??"),
-            ("сессия:17", "сессия:*"),
+            ("s\u{e9}ance:17", "s\u{e9}ance:*"),
             ("orders", "orders"),
         ] {
             assert_eq!(patterns_of([name.as_bytes()].into_iter()), [pattern]);
