@@ -40,11 +40,11 @@ pub(crate) fn install(backends: Backends) -> Result<()> {
 fn check_names(backends: &Backends) -> Result<()> {
     let policies = backends.eviction_policies().iter().map(|row| row.name);
     ensure_unique("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
-    ensure_unique("ack", ack::names(backends))?;
+    ensure_unique("ack", ack::names(backends).iter().map(String::as_str))?;
     ensure_unique("index", indexes::index_types(backends).map(|row| row.name))
 }
 
-fn ensure_unique(parameter: &str, names: impl Iterator<Item = &'static str>) -> Result<()> {
+fn ensure_unique<'a>(parameter: &str, names: impl Iterator<Item = &'a str>) -> Result<()> {
     let mut known = Vec::new();
     for name in names {
         ensure!(

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::Scope;
 use dovetail_seam::parameters::{Parameter, ParameterValues, Seam, Tunable};
 
+use crate::benchmarks::replication::ack::WITH_POLICY;
 use crate::parameters::{Parameters, Role, number, values_of};
 use crate::plugins;
 use crate::record::distinct;
@@ -117,9 +118,10 @@ fn owners_of<'a>(backends: &'a [Tunable], name: &str) -> Vec<&'a Tunable> {
 fn selects(param: &str, value: &str, backend: &Tunable) -> bool {
     match (param, backend.seam) {
         ("policy", Seam::EvictionPolicy) => without_scope(value) == backend.name,
-        ("ack", Seam::AckPolicy | Seam::Link) | ("persistence", Seam::Persistence) => {
-            value == backend.name
+        ("ack", Seam::AckPolicy | Seam::Link) => {
+            value.split(WITH_POLICY).any(|name| name == backend.name)
         }
+        ("persistence", Seam::Persistence) => value == backend.name,
         _ => false,
     }
 }

@@ -6,7 +6,8 @@ use crate::{ack, cold, compressor, disk, group_commit, link, persistence, policy
 use dovetail_bench::backends::poller::readiness::Readiness;
 
 dovetail_conformance::eviction_policy!(two_choices: policy::ENTRY);
-dovetail_conformance::ack_policy!(first_replica: ack::ENTRY => |_copies| 2);
+dovetail_conformance::ack_policy!(first_replica: ack::FIRST_REPLICA => |_copies| 2);
+dovetail_conformance::ack_policy!(after_link: ack::LINK => |_copies| 2);
 dovetail_conformance::replication_link!(to_file: link::ENTRY => |dir| std::fs::read(dir.join(link::FILE)));
 dovetail_conformance::persistence!(one_file: persistence::ENTRY => snapshots, log);
 dovetail_conformance::persistence!(grouped: group_commit::ENTRY => snapshots, log);

@@ -5,6 +5,7 @@
 //!     cargo run --release -- persistence persistence=group-commit-always window=0,200,1000
 //!     cargo run --release -- eviction
 //!     cargo run --release -- replication
+//!     cargo run --release -- replication ack=to-file,to-file+link pause=0,1000,5000
 //!     cargo run --release -- miss-ratio policy=lru,two-choices trace=web12
 //!     cargo run --release -- requests server=dovetail workload=set link=none,to-file
 //!     cargo run --release -- tiering cold=log,slots
@@ -43,8 +44,9 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_persistence(persistence::ENTRY)?
         .with_disk(disk::ENTRY)?
         .with_persistence(group_commit::ENTRY)?
-        .with_ack_policy(ack::ENTRY)?
+        .with_ack_policy(ack::FIRST_REPLICA)?
         .with_link(link::ENTRY)?
+        .with_ack_policy(ack::LINK)?
         .with_cold_store(cold::STORE)?
         .with_compressor(compressor::ENTRY)?
         .with_index(&index::SIGNS)?;

@@ -136,6 +136,8 @@ fn tutorials_show_the_code_that_is_tested() {
     let sources = [
         include_str!("../src/group_commit.rs"),
         include_str!("../src/disk.rs"),
+        include_str!("../src/link.rs"),
+        include_str!("../src/ack.rs"),
         include_str!("../src/main.rs"),
         include_str!("../src/conformance.rs"),
     ]
@@ -143,6 +145,7 @@ fn tutorials_show_the_code_that_is_tested() {
     for page in [
         include_str!("../../../docs/writing-a-log.md"),
         include_str!("../../../docs/writing-a-disk.md"),
+        include_str!("../../../docs/writing-a-link.md"),
     ] {
         let blocks = Vec::from_iter(page.split("```rust\n").skip(1));
         assert!(!blocks.is_empty());

@@ -41,8 +41,30 @@ fn log_and_outside_backends_are_compared_with_a_majority() {
     };
     assert_eq!(lost("quorum"), "nothing", "{screen}");
     assert_eq!(lost("first-replica"), "nothing", "{screen}");
-    assert_ne!(lost("log"), "-", "{screen}");
-    assert_eq!(lost("to-file"), "-", "{screen}");
+    assert_ne!(lost("log"), "not measured", "{screen}");
+    assert_eq!(lost("to-file"), "not measured", "{screen}");
+}
+
+#[test]
+fn link_is_measured_with_and_without_waiting_for_each_pause() {
+    let screen = run("replication ack=to-file,to-file+link pause=0,50000 rate=20 seconds=0.3");
+    let throughput = |name: &str| -> f64 {
+        let line = screen.lines().find(|line| line.starts_with(name));
+        let last_cell = line.and_then(|line| line.split_whitespace().last());
+        let digits = last_cell.expect(&screen).replace(',', "");
+        digits.parse().expect(&screen)
+    };
+    for name in [
+        "to-file pause=0",
+        "to-file pause=50000",
+        "to-file+link pause=0",
+    ] {
+        assert!(throughput(name) > 0.0, "{screen}");
+    }
+    // An fsync has at most one write of each of the two clients. A slow machine only lowers the rate.
+    assert!(throughput("to-file+link pause=50000") < 60.0, "{screen}");
+    assert!(screen.contains("link ack (ms)"), "{screen}");
+    assert!(!screen.contains("To lose no"), "{screen}");
 }
 
 #[test]

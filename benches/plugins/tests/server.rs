@@ -365,3 +365,41 @@ fn a_second_link_is_refused() {
     let why = refusal(&folder("two-links"), options);
     assert!(why.contains("remove either replication-link or"), "{why}");
 }
+
+#[test]
+fn write_is_in_the_file_of_the_link_when_its_reply_arrives() {
+    let folder = folder("waiting");
+    let options = "--replication-link to-file --replication-mode link --backend-parameters pause=20000 \
+        --repl-diskless-sync-delay 0 --repl-ack-timeout-ms 60000";
+    let mut server = Server::start(&folder, options);
+    for number in 0..5 {
+        let key = format!("key{number}");
+        assert_eq!(server.call(&format!("SET {key} 1")), "OK");
+        let changes = fs::read(folder.join("changes.aof")).unwrap();
+        assert!(String::from_utf8_lossy(&changes).contains(&key));
+    }
+}
+
+#[test]
+fn waiting_for_a_link_is_refused_where_it_cannot_work() {
+    for (options, reason) in [
+        ("", "directive replication-link"),
+        (
+            "--replication-link to-file --cluster-enabled yes",
+            "cluster mode",
+        ),
+        (
+            "--replication-link to-file --quorum-members a:1 b:1 c:1",
+            "quorum-members",
+        ),
+    ] {
+        let options = format!("--replication-mode link {options}");
+        let why = refusal(&folder("no-waiting"), options.trim_end());
+        assert!(why.contains(reason), "{why}");
+    }
+
+    let mut server = Server::start(&folder("no-link"), "--appendonly no");
+    let why = server.call("CONFIG SET replication-mode link");
+    assert!(why.contains("directive replication-link"), "{why}");
+    assert_eq!(server.call("SET a 1"), "OK");
+}

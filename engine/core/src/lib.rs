@@ -245,6 +245,8 @@ impl Engine {
         }
 
         let mut server = ServerState::new(options, tables)?;
+        let policy = server.replication.check_policy(&server.config);
+        policy.map_err(StartError::Unsupported)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {
             replication::check_requirements(&server.config).map_err(StartError::Unsupported)?;

@@ -31,7 +31,8 @@ use std::{fmt, io};
 /// 5. Its methods run on the event loop, so they never wait for the network or for an fsync. It calls
 ///    [`LinkSettings::waker`] when it has something for the engine.
 ///
-/// Clients do not wait for a link, and it does not count as a replica for `WAIT`. A server has at most one link.
+/// A server has at most one link. It does not count as a replica for `WAIT`, and replies wait for it only under a policy
+/// that [asks for that](AckPolicyEntry::waiting_for_link).
 ///
 /// # A complete backend
 ///

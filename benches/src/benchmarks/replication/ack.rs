@@ -1,7 +1,9 @@
 //! The parameter `ack`: when a write counts as acknowledged, how it reaches the replicas, and the options for that.
 
+use std::sync::LazyLock;
+
 use anyhow::{Result, ensure};
-use dovetail_seam::replication::LINK_HOST;
+use dovetail_seam::replication::{AckPolicyEntry, LINK_HOST};
 use dovetail_server::Backends;
 
 use crate::parameters::{Parameter, Role, owned, values_of};
@@ -13,10 +15,15 @@ pub(crate) const ACK: Parameter = Parameter::text(
     "ack",
     "",
     "how writes are replicated: a replication-mode, quorum with leases for reads (lease), quorum-members with an AOF \
-     (durable), WAIT 1 after writes (wait), the replication log, or another link",
+     (durable), WAIT 1 after writes (wait), the replication log, or another link; with LINK+MODE, replies wait for it",
 )
-.one_of(|| names(plugins::backends()).collect())
+.one_of(|| NAMES.iter().map(String::as_str).collect())
 .with_role(Role::List);
+
+static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| names(plugins::backends()));
+
+/// Joins the names of a link and of a policy that waits for it.
+pub(crate) const WITH_POLICY: char = '+';
 
 pub(crate) const REPLICAS: usize = 2;
 
@@ -33,15 +40,33 @@ pub(super) enum Route {
     /// Directly, from the primary that the `quorum-members` have elected.
     Members,
     Log,
-    /// Through the named link, which another crate has added.
-    Outside(&'static str),
+    /// Through a link that another crate has added.
+    Outside,
 }
 
-/// The values of `ack`.
-pub(crate) fn names(backends: &Backends) -> impl Iterator<Item = &'static str> {
-    let policies = backends.ack_policies().iter().map(|row| row.name);
-    let links = backends.links().iter().map(|row| row.name);
-    policies.chain([LEASE, DURABLE, WAIT, LOG]).chain(links)
+/// The values of `ack`. Each link comes alone, and with each policy that waits for it.
+pub(crate) fn names(backends: &Backends) -> Vec<String> {
+    let policies = |waits_for_link: bool| {
+        let all = backends.ack_policies().iter();
+        all.filter(move |policy| policy.waits_for_link == waits_for_link)
+    };
+
+    let mut names = Vec::from_iter(policies(false).map(|policy| policy.name.to_owned()));
+    names.extend(owned(&[LEASE, DURABLE, WAIT, LOG]));
+    for link in backends.links() {
+        let joined = |policy: &AckPolicyEntry| format!("{}{WITH_POLICY}{}", link.name, policy.name);
+        names.push(link.name.to_owned());
+        names.extend(policies(true).map(joined));
+    }
+    names
+}
+
+/// The outside link and the `replication-mode` that the value of `ack` selects for this system, if it has such a link.
+pub(super) fn link_and_mode(system: &System) -> Option<(&str, &str)> {
+    let ack = of(system)?;
+    let (name, mode) = ack.split_once(WITH_POLICY).unwrap_or((ack, "async"));
+    let mut links = plugins::backends().links().iter();
+    links.any(|link| link.name == name).then_some((name, mode))
 }
 
 /// Gives each system a copy for each value of `ack`, if the parameter has any.
@@ -66,16 +91,16 @@ pub(crate) fn waits(system: &System) -> bool {
 }
 
 pub(super) fn route(system: &System) -> Route {
-    let mut links = plugins::backends().links().iter();
-    match links.find(|link| of(system) == Some(link.name)) {
-        Some(link) => Route::Outside(link.name),
-        None if of(system) == Some(LOG) => Route::Log,
-        None if of(system) == Some(DURABLE) => Route::Members,
-        None => Route::Direct,
+    match of(system) {
+        _ if link_and_mode(system).is_some() => Route::Outside,
+        Some(LOG) => Route::Log,
+        Some(DURABLE) => Route::Members,
+        _ => Route::Direct,
     }
 }
 
 /// The lines of a configuration file that select this value of `ack`. With `wait`, the application sends WAIT besides.
+/// Outside links have none, because they are never advised.
 pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
     let copies = replicas + 1;
     if ack == DURABLE {
@@ -93,17 +118,12 @@ pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
     let copies = format!("replication-copies {copies}");
     let lease = format!("quorum-lease-ms {}", LEASE_OPTION[1]);
     let link = format!("{LINK_HOST} 0");
-    let mut links = plugins::backends().links().iter();
     let (mut lines, primary) = match ack {
         "async" | WAIT => (owned(&[asynchronous]), "HOST1 6379"),
         LOG => (owned(&[asynchronous, "replication-log URL"]), &*link),
         LEASE => (
             owned(&["replication-mode quorum", &copies, &lease]),
             "HOST1 6379",
-        ),
-        name if links.any(|entry| entry.name == name) => (
-            owned(&[asynchronous, &format!("replication-link {name}")]),
-            &*link,
         ),
         mode => (
             owned(&[&format!("replication-mode {mode}"), &copies]),

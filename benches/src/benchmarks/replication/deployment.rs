@@ -121,8 +121,10 @@ impl Deployment {
                 ]);
                 start_linked(trial, files, &linked, &linked, replicas)?
             }
-            (Route::Outside(link), _) => {
-                let linked = system.with_options(["--replication-link", link]);
+            (Route::Outside, _) => {
+                let (link, mode) = ack::link_and_mode(system).expect("this route has a link");
+                let linked =
+                    system.with_options(["--replication-link", link, "--replication-mode", mode]);
                 start_linked(trial, files, &linked, &linked, replicas)?
             }
         };
@@ -142,7 +144,11 @@ impl Deployment {
     }
 
     pub(super) fn bypasses_proxies(&self) -> bool {
-        self.network.proxies.is_empty() && !self.group.replicas.is_empty()
+        self.network.proxies.is_empty()
+    }
+
+    pub(super) fn has_outside_link(&self) -> bool {
+        self.route == Route::Outside
     }
 
     /// Ends the primary as a failure of its machine does: what it has sent and what has not arrived yet is lost.
@@ -155,7 +161,7 @@ impl Deployment {
             };
             let outwards = match self.route {
                 Route::Direct | Route::Members => Direction::FromServer,
-                Route::Log | Route::Outside(_) => Direction::ToServer,
+                Route::Log | Route::Outside => Direction::ToServer,
             };
             uplink.set(outwards, silent);
             uplink.refuse(true);

@@ -8,6 +8,7 @@ pub(crate) mod consistency;
 pub(crate) mod deployment;
 pub(crate) mod failover;
 pub(crate) mod group;
+pub(crate) mod link;
 pub(crate) mod lock;
 pub(crate) mod modes;
 pub(crate) mod resync;

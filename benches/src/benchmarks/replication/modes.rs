@@ -16,6 +16,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::ack::{self, ACK};
 use super::deployment::{Deployment, TIMEOUT};
 use super::group::Group;
+use super::link;
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
@@ -69,6 +70,7 @@ pub(crate) const READ_LATENCY: &str = "p50 read latency, ms";
 pub(crate) const MEAN_LATENCY: &str = "mean latency of all requests, ms";
 pub(crate) const LAG: &str = "p50 replica lag, ms";
 pub(crate) const LOST: &str = "acknowledged writes lost";
+pub(crate) const THROUGHPUT: &str = "throughput, acknowledged writes/s";
 pub(crate) const CPU: &str = "primary CPU us/request";
 
 /// The note of a mode that guarantees to keep acknowledged writes.
@@ -79,7 +81,7 @@ pub(crate) const UNDELAYED: &str = "`delay` does not apply, and no data in fligh
 /// Each writer has only one key, so the load warms up quickly.
 const WARM_UP: Duration = Duration::from_millis(30);
 /// The pause after a probe is random, so that neither the probes nor the failure keep step with the batches of a log.
-const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
+pub(super) const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// A row is invalid if less than this share of the offered load could be sent. A brief stall just before the failure
 /// must not suffice.
 const SUSTAINED: f64 = 0.8;
@@ -126,6 +128,9 @@ fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) 
     if deployment.bypasses_proxies() {
         row.note(UNDELAYED);
     }
+    if deployment.has_outside_link() {
+        link::measure(trial, &deployment.group.primary, row)?;
+    }
 
     let length = scenario.duration_of("seconds");
     let costs = match recording {
@@ -147,7 +152,7 @@ fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) 
     Ok(())
 }
 
-fn median_ms(latencies: &Latencies) -> Option<f64> {
+pub(super) fn median_ms(latencies: &Latencies) -> Option<f64> {
     (latencies.count() > 0).then(|| latencies.micros_at(50.0) / 1e3)
 }
 
@@ -227,10 +232,7 @@ fn write_until_failure(
 
     let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
     match rate {
-        0 => row.higher_is_better(
-            "throughput, acknowledged writes/s",
-            per_second(written.count),
-        ),
+        0 => row.higher_is_better(THROUGHPUT, per_second(written.count)),
         _ => row.detail("sent writes/s", per_second(written.sent)),
     }
     if per_second(written.sent) < SUSTAINED * f64::from(rate) {

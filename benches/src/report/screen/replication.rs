@@ -7,8 +7,9 @@ use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
 use super::{Advice, Screen, directives_of, figure, listed, name_cell, with_short_names};
 use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
+use crate::benchmarks::replication::link::LINK_ACK;
 use crate::benchmarks::replication::modes::{
-    LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, UNDELAYED,
+    LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, THROUGHPUT, UNDELAYED,
 };
 use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
@@ -22,7 +23,13 @@ const READ: (&str, &str) = ("read (ms)", READ_LATENCY);
 const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
 /// The lag comes from the benchmark's own writes, so a recording has none.
 const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
+/// Only outside links have these.
+const LINK_COLUMNS: [(&str, &str); 2] = [("link ack (ms)", LINK_ACK), ("writes/s", THROUGHPUT)];
 
+const ONLY_LINKS: &str = "No verdict: links are for experiments, and promise nothing about reads, restarts or failovers.";
+const ABOUT_LINKS: &str = "A link alone does not delay replies. With LINK+MODE, the reply to a write waits until the link \
+    has acknowledged it. The link ack is the median time until then, and writes/s is the throughput without a limit on the \
+    rate. Lost writes are measured only if a server can follow the link.";
 const WITHOUT_DURABLE: &str = "These setups have no AOF, so a power failure of all servers loses acknowledged writes. \
     The mode durable prevents that, but this run has not measured it, or its disk was too slow.";
 const ABOUT_HOSTS: &str = "A block replaces your present lines for replication, including replicaof and quorum-members. HOST1 and the \
@@ -71,9 +78,8 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         Some(_) => RECORDED_COLUMNS.to_vec(),
         None => BUILT_IN_COLUMNS.to_vec(),
     };
-    columns.retain(|(_, label)| {
-        *label != READ_LATENCY || rows.iter().any(|row| row.metric(label).is_some())
-    });
+    columns.extend(LINK_COLUMNS);
+    columns.retain(|(_, label)| rows.iter().any(|row| row.metric(label).is_some()));
     let chart = match scenario.given(WORKLOAD.name) {
         Some(_) => vec![("Time of an average request (ms)", MEAN_LATENCY)],
         None => vec![
@@ -82,7 +88,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         ],
     };
     Some(Screen {
-        caption: caption(section, scenario),
+        caption: caption(section, scenario, &rows),
         course: "",
         table: table(&rows, &columns, &baseline),
         explanation,
@@ -112,6 +118,10 @@ fn recorded_mode(section: &Section) -> Option<String> {
 
 fn has_ack(row: &Row, ack: &str) -> bool {
     row.settings.contains(&format!("ack={ack}"))
+}
+
+fn has_outside_link(row: &Row) -> bool {
+    row.metric(LINK_ACK).is_some()
 }
 
 /// Whether the mode has enough valid failures, on the same network as the others.
@@ -186,10 +196,13 @@ fn contrast(row: &Row, other: &Row, label: &str) -> String {
 /// A line for each need, from the strongest guarantee to the weakest.
 fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
     let is_durable = |row: &Row| has_ack(row, DURABLE);
-    // The invalid mode might have been the right one. A disk that is too slow for durable says nothing about the others.
+    if rows.iter().all(has_outside_link) {
+        return Advice::without_verdict(ONLY_LINKS);
+    }
+    // The invalid mode might have been the right one. A disk that is too slow for durable or a link says nothing about the others.
     if rows
         .iter()
-        .any(|row| row.invalid.is_some() && !is_durable(row))
+        .any(|row| row.invalid.is_some() && !is_durable(row) && !has_outside_link(row))
     {
         return Advice::without_verdict(
             "No verdict: some results are invalid, for the reasons below.",
@@ -285,12 +298,15 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
     .concat()
 }
 
-fn caption(section: &Section, scenario: &Scenario) -> String {
+fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
     let [rate, replicas, delay] = ["rate", "replicas", "delay"].map(|name| scenario.text_of(name));
     let load = match replay::caption(section) {
         Some(replayed) => replayed.to_owned(),
         None => format!("Clients sent {rate} writes per second."),
     };
+    if rows.iter().all(has_outside_link) {
+        return format!("{load} `delay` does not apply to a link.");
+    }
     format!(
         "{load} The primary had {replicas} replicas, each {delay} ms away (`delay` changes that). Then its machine failed, \
          and a replica took over."
@@ -301,7 +317,7 @@ fn caption(section: &Section, scenario: &Scenario) -> String {
 fn loss(row: &Row) -> String {
     let milliseconds = |writes| 1e3 * writes / row.scenario.number_of("rate");
     match mean_loss(row) {
-        None => "-".to_owned(),
+        None => "not measured".to_owned(),
         Some(0.0) => "nothing".to_owned(),
         Some(writes) if row.scenario.given(WORKLOAD.name).is_some() => {
             format!("the last {} ms", milliseconds(writes).ceil())
@@ -331,7 +347,8 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
     let mut columns =
         "The times of a write and of a read are medians, from sending it to its reply.".to_owned();
-    if rows[0].scenario.given(WORKLOAD.name).is_none() {
+    let has_lag = rows.iter().any(|row| row.metric(LAG).is_some());
+    if has_lag && rows[0].scenario.given(WORKLOAD.name).is_none() {
         columns += " The lag is the time until a replica has a write.";
     }
     let mut remark = |applies: &dyn Fn(&Row) -> bool, text: &str| {
@@ -353,14 +370,18 @@ fn explanation(rows: &[Row]) -> Vec<String> {
         "ran with an emulated broker",
     );
     remark(
-        &|row| row.has_note(UNDELAYED),
-        "had no added delay, so its lag and loss do not compare",
+        &|row| row.has_note(UNDELAYED) && !rows.iter().all(has_outside_link),
+        "ran without `delay`, so those figures do not compare with the others",
     );
-    remark(
-        &|row| row.metric(LOST).is_none(),
-        "had no replicas, because no server can follow that link",
+
+    let mut paragraphs = vec![modes, columns];
+    paragraphs.extend(
+        rows.iter()
+            .any(has_outside_link)
+            .then(|| ABOUT_LINKS.to_owned()),
     );
-    vec![modes, columns]
+    paragraphs.retain(|paragraph| !paragraph.is_empty());
+    paragraphs
 }
 
 #[cfg(test)]
@@ -433,6 +454,23 @@ mod tests {
             &rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]),
         );
         assert!(text.contains("use quorum"), "{text}");
+    }
+
+    #[test]
+    fn a_link_is_never_advised_and_does_not_spoil_the_verdict() {
+        let mut rows = rows(&[("mine+link", [0.01, 0.01, 0.01, 0.0]), ASYNC, QUORUM]);
+        rows[0].lower_is_better(LINK_ACK, 0.01);
+        rows[0].note(UNDELAYED);
+        let text = text_of(screen, &rows);
+        assert!(
+            text.contains("use quorum") && !text.contains("use mine"),
+            "{text}"
+        );
+        assert!(text.contains("mine+link ran without `delay`"), "{text}");
+        assert!(text_of(screen, &rows[..1]).starts_with(ONLY_LINKS));
+
+        rows[0].invalidate("the offered load was not sustained");
+        assert!(text_of(screen, &rows).contains("use quorum"));
     }
 
     #[test]

@@ -33,7 +33,7 @@ fn unconfirmed_read(is_in_cluster: bool) -> String {
     format!("-{}\r\n", no_quorum_error(is_in_cluster))
 }
 
-/// Replaces the replies that wait for the rounds of a term that has ended by errors.
+/// Replaces the replies that wait for acknowledgements by errors, because none will come.
 #[cold]
 fn abandon_replies(server: &mut ServerState) {
     let read = unconfirmed_read(server.cluster.is_some());

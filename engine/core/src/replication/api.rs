@@ -11,7 +11,7 @@ use super::stream::history::{Ancestors, History, ReplicationId};
 use super::trust::RestartCheck;
 use crate::ctx::ServerCtx;
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_config::{Apply, Changes, Config, SetError};
+use dovetail_config::{Apply, Changes, Config, SetError, Unsupported};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::replication::OpenLink;
 
@@ -140,7 +140,7 @@ impl Replication {
     pub(super) fn takes_data_back(&self, config: &Config, is_in_cluster: bool) -> bool {
         config.replication.recover_from_replica
             || is_in_cluster
-            || self.would_wait_for_acks()
+            || self.would_wait_for_replicas()
             || self.has_confirming_link()
     }
 
@@ -273,6 +273,10 @@ impl Replication {
 
 /// Applies CONFIG SET.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    if let Err(Unsupported { directive, reason }) = ctx.server.replication.check_policy(ctx.config)
+    {
+        return Err(SetError::refused(directive, reason.to_string()));
+    }
     check_member_changes(ctx, changes)?;
     let replication = &mut *ctx.server.replication;
     let was_linearizable = replication.is_linearizable();

@@ -27,7 +27,7 @@ use dovetail_seam::parameters::ParameterValues;
 
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::propagation::ChangeBatch;
-use dovetail_config::Config;
+use dovetail_config::{Config, ConfigError, Unsupported};
 use dovetail_quorum::Rule;
 use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, OpenLink};
 
@@ -141,8 +141,12 @@ pub(crate) struct Replication {
     pub(super) slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     pub(super) ack_policy: Box<dyn AckPolicy>,
-    /// Whether `ack_policy` makes replies wait for the acknowledgements of replicas.
+    /// Whether `ack_policy` makes replies wait for acknowledgements.
     policy_waits: bool,
+    /// Whether it gets those of the link, instead of those of the replicas.
+    policy_counts_link: bool,
+    /// This server has become a replica while replies waited for acknowledgements, so they must become errors.
+    pub(super) has_abandoned_replies: bool,
     copies: u32,
     pub(super) restriction: ReplicationRestriction,
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
@@ -188,6 +192,8 @@ impl Replication {
             ack_policies,
             ack_policy: (ASYNCHRONOUS.open)(1, ParameterValues::NONE),
             policy_waits: false,
+            policy_counts_link: false,
+            has_abandoned_replies: false,
             copies: 1,
             restriction: ReplicationRestriction::None,
             log_to_stream_offset: 0,
@@ -210,12 +216,12 @@ impl Replication {
                 self.copies > 0,
                 "this server itself has one copy of each write"
             );
-            let row = self.ack_policies.iter().find(|row| row.name == name);
-            // The directive takes only registered names, and `async`.
-            let row = row.unwrap_or(&ASYNCHRONOUS);
+            let row = self.selected_policy(config);
             self.ack_policy = (row.open)(self.copies, row.tunable().values(config));
             self.policy_waits = self.ack_policy.needs_acks();
-            self.needs_majority = self.policy_waits && self.min_acks() >= self.copies / 2;
+            self.policy_counts_link = row.waits_for_link;
+            self.needs_majority =
+                self.would_wait_for_replicas() && self.min_acks() >= self.copies / 2;
             self.replicas.counts_only_voters = self.needs_majority;
 
             // The new policy has seen no acknowledgement yet.
@@ -223,10 +229,44 @@ impl Replication {
         }
     }
 
+    /// The entry of the policy that `replication-mode` selects.
+    fn selected_policy(&self, config: &Config) -> &'static AckPolicyEntry {
+        let name = config.replication.replication_mode.as_str();
+        let row = self.ack_policies.iter().find(|row| row.name == name);
+        // The directive takes only registered names, and `async`.
+        row.unwrap_or(&ASYNCHRONOUS)
+    }
+
+    /// Checks that this server can use the policy that `config` selects.
+    ///
+    /// # Errors
+    /// If the policy waits for a link that is missing, or would contradict another way to keep writes safe.
+    pub(crate) fn check_policy(&self, config: &Config) -> Result<(), Unsupported> {
+        let why = if !self.selected_policy(config).waits_for_link {
+            return Ok(());
+        } else if config.cluster.cluster_enabled {
+            "A mode that waits for a link is not allowed in cluster mode"
+        } else if !config.replication.replication_log.expose().is_empty() {
+            "A mode that waits for a link cannot be combined with replication-log"
+        } else if config.has_members() {
+            "A mode that waits for a link cannot be combined with quorum-members"
+        } else if !self.has_link() {
+            "This mode waits for a link. Start the server with the directive replication-link"
+        } else {
+            return Ok(());
+        };
+
+        Err(Unsupported {
+            directive: "replication-mode",
+            reason: ConfigError::Invalid(why),
+        })
+    }
+
     /// Tells the acknowledgement policy which replicas count, and how far they are.
     pub(super) fn recount_acks(&mut self) {
-        let rows = self.replicas.servers();
-        for row in rows.filter(|row| row.stage == Stage::Online) {
+        let rows = self.replicas.iter();
+        let counted = rows.filter(|row| row.conn.is_link() == self.policy_counts_link);
+        for row in counted.filter(|row| row.stage == Stage::Online) {
             match row.counted_offset(self.needs_majority) {
                 Some(offset) => self.ack_policy.on_ack(row.conn, offset),
                 None => self.ack_policy.on_replica_gone(row.conn),
@@ -370,18 +410,28 @@ impl Replication {
         }
     }
 
-    /// Whether this server is a primary that delays replies until replicas have acknowledged the writes.
+    /// Whether this server is a primary that delays replies until replicas or its link have acknowledged the writes.
     #[must_use]
     #[inline]
     pub(crate) const fn waits_for_acks(&self) -> bool {
         self.policy_waits && !self.is_replica()
     }
 
-    /// Whether the configuration delays replies until replicas acknowledge the writes. Also true on a replica.
+    /// Whether the configuration delays replies until the writes are acknowledged. Also true on a replica.
     #[must_use]
     #[inline]
     pub(crate) const fn would_wait_for_acks(&self) -> bool {
         self.policy_waits
+    }
+
+    /// Like [`Self::waits_for_acks`], but false for a link. Restarts and failovers rely only on what replicas have.
+    pub(super) const fn waits_for_replicas(&self) -> bool {
+        self.waits_for_acks() && !self.policy_counts_link
+    }
+
+    /// Like [`Self::would_wait_for_acks`], but false for a link.
+    pub(super) const fn would_wait_for_replicas(&self) -> bool {
+        self.policy_waits && !self.policy_counts_link
     }
 
     /// Whether `replication-mode` is `async`.
@@ -393,7 +443,11 @@ impl Replication {
     /// The fewest replicas that have a write when its reply is sent.
     #[must_use]
     pub(super) fn min_acks(&self) -> u32 {
-        self.ack_policy.min_acks()
+        if self.policy_counts_link {
+            0
+        } else {
+            self.ack_policy.min_acks()
+        }
     }
 
     /// The longest stall of the process that is tolerated. After a longer one, a primary refuses writes until it
@@ -402,7 +456,7 @@ impl Replication {
     pub(super) fn stall_guard(&self, config: &Config) -> Option<Micros> {
         // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
         // A linearizable shard needs none.
-        let chosen = if self.waits_for_acks() && !self.needs_majority {
+        let chosen = if self.waits_for_replicas() && !self.needs_majority {
             STALL_GUARD_MS
         } else {
             0
@@ -450,7 +504,7 @@ impl Replication {
                 }
             }
 
-            if row.stage == Stage::Online && !conn.is_link() {
+            if row.stage == Stage::Online && conn.is_link() == self.policy_counts_link {
                 debug_assert!(
                     row.acked_offset <= self.backlog.end(),
                     "a replica has acknowledged offset {}, which the stream has not reached",

@@ -1,11 +1,12 @@
 //! Connections with replication links. The test plays a log between the servers.
 
-use super::replication::{HISTORY, answers, info, rig_with};
+use super::delayed_replies::{OneReplica, REFUSED};
+use super::replication::{HISTORY, acknowledge, answers, attach_replica, info, rig_with};
 use super::*;
 use dovetail_base::DbIndex;
 use dovetail_seam::replication::{
-    Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole, LinkStatus, LinkUpdate, OpenLink,
-    ReplicationLink, Upstream,
+    AckPolicyEntry, Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole, LinkStatus,
+    LinkUpdate, OpenLink, ReplicationLink, Upstream,
 };
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -396,4 +397,108 @@ fn a_restarted_primary_that_cannot_read_its_log_compares_again() {
     let wire = offer(&mut rig, &log);
     give_back(&mut rig, &wire);
     assert_eq!(rig.received(client), "$1\r\n1\r\n");
+}
+
+/// It has the name that its policy reports, but does not make the shard linearizable.
+static AFTER_LINK: &[AckPolicyEntry] =
+    &[AckPolicyEntry::new("quorum", |_, _| Box::new(OneReplica::default())).waiting_for_link()];
+
+/// The options of an engine that has the policy [`AFTER_LINK`], and a link that cannot give data back.
+fn parts_with_link(settings: &[(&[u8], &[u8])], log: &Rc<RefCell<FakeLog>>) -> EngineOptions {
+    let mut options = parts_with(settings);
+    options.ack_policies = AFTER_LINK;
+    options.replication_link = Some(OpenLink {
+        confirms_primary: false,
+        ..FakeLink::open(log)
+    });
+    options
+}
+
+/// An engine whose replies wait for its link, a client, and the link's connection.
+fn rig_waiting_for_link() -> (Rig, usize, Rc<RefCell<Wire>>) {
+    let log = Rc::default();
+    let mut rig = Rig::with(parts_with_link(&[(b"replication-mode", b"quorum")], &log));
+    let client = rig.connect();
+    rig.end_iteration();
+    let wire = subscribe(&mut rig, &log);
+    (rig, client, wire)
+}
+
+fn acknowledge_as_link(rig: &mut Rig, wire: &Rc<RefCell<Wire>>, offset: u64) {
+    let offset = offset.to_string();
+    send(
+        wire,
+        &super::wire(&[b"REPLCONF", b"ACK", offset.as_bytes()]),
+    );
+    rig.end_iteration();
+}
+
+#[test]
+fn reply_leaves_when_the_link_has_acknowledged_its_write() {
+    let (mut rig, client, wire) = rig_waiting_for_link();
+    let other = rig.connect();
+    assert_eq!(rig.run(client, &["SET a 1"]), "");
+    let first = rig.engine.server.replication.backlog().end();
+    assert_eq!(rig.run(other, &["SET b 1"]), "");
+
+    acknowledge_as_link(&mut rig, &wire, first);
+    assert_eq!(rig.received(client), "+OK\r\n");
+    assert_eq!(rig.received(other), "");
+}
+
+#[test]
+fn stalled_link_holds_replies_until_they_are_uncertain_whatever_replicas_have() {
+    let (mut rig, client, _wire) = rig_waiting_for_link();
+    let replica = attach_replica(&mut rig);
+    assert_eq!(rig.run(client, &["SET a 1"]), "");
+    acknowledge(&mut rig, replica);
+
+    let timeout = rig.engine.config().replication.repl_ack_timeout_ms;
+    rig.advance_ms(u64::from(timeout) - 1);
+    assert_eq!(rig.received(client), "");
+    rig.advance_ms(2);
+    assert_eq!(rig.received(client), REFUSED);
+}
+
+#[test]
+fn waiting_for_a_link_is_asynchronous_replication_in_all_else() {
+    let (mut rig, client, wire) = rig_waiting_for_link();
+    assert!(!rig.engine.server.replication.is_linearizable());
+    assert_eq!(info(&mut rig, client, "replication_min_acks"), "0");
+    let section = rig.run(client, &["INFO replication"]);
+    assert!(!section.contains("master_takes_data_back"), "{section}");
+
+    rig.run(client, &["SET a 1", "WAIT 1 1"]);
+    let end = rig.engine.server.replication.backlog().end();
+    acknowledge_as_link(&mut rig, &wire, end);
+    rig.advance_ms(2);
+    assert_eq!(rig.received(client), "+OK\r\n:0\r\n");
+}
+
+#[test]
+fn policy_that_is_selected_later_knows_what_the_link_has() {
+    let log = Rc::default();
+    let mut rig = Rig::with(parts_with_link(&[], &log));
+    let client = rig.connect();
+    rig.end_iteration();
+    let wire = subscribe(&mut rig, &log);
+    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
+    let end = rig.engine.server.replication.backlog().end();
+    acknowledge_as_link(&mut rig, &wire, end);
+
+    let lines = ["CONFIG SET replication-mode quorum", "GET a"];
+    assert_eq!(rig.run(client, &lines), "+OK\r\n$1\r\n1\r\n");
+    assert_eq!(rig.run(client, &["SET a 2"]), "");
+}
+
+#[test]
+fn waiting_for_the_replication_log_is_refused() {
+    let mut options = parts_with_link(&[], &Rc::default());
+    options.config.replication.replication_log = b"nats://log"[..].into();
+    let mut rig = Rig::with(options);
+    let client = rig.connect();
+
+    let reply = rig.run(client, &["CONFIG SET replication-mode quorum"]);
+    assert!(reply.contains("combined with replication-log"), "{reply}");
+    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
 }

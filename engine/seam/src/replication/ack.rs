@@ -14,7 +14,8 @@ use std::fmt;
 /// 2. The released offset never falls, except when a replica disconnects.
 /// 3. A policy does not time out, send requests or log.
 ///
-/// Offsets are positions in the stream of changes, in bytes.
+/// Offsets are positions in the stream of changes, in bytes. To a policy that [waits for the
+/// link](AckPolicyEntry::waiting_for_link), each connection of the link is a replica, and there are no others.
 ///
 /// Semi-synchronous replication, in which one replica must have each write:
 ///
@@ -83,6 +84,8 @@ pub struct AckPolicyEntry {
     pub open: OpenAckPolicy,
     /// See [`Self::with_parameters`].
     pub parameters: &'static [Parameter],
+    /// See [`Self::waiting_for_link`].
+    pub waits_for_link: bool,
 }
 
 impl AckPolicyEntry {
@@ -93,7 +96,24 @@ impl AckPolicyEntry {
             name,
             open,
             parameters: &[],
+            waits_for_link: false,
         }
+    }
+
+    /// Gives the policy the acknowledgements of the server's [link](super::ReplicationLink) instead of those of its
+    /// replicas. This is for experiments: `docs/writing-a-link.md` has one.
+    ///
+    /// The only promise is that a write's reply leaves after the link has acknowledged the write. Otherwise the reply is
+    /// `UNCERTAIN`, after `repl-ack-timeout-ms` or when the server becomes a replica. Nothing is promised about reads,
+    /// restarts or failovers: the shard is not linearizable, and its replicas are asynchronous. Selecting another
+    /// `replication-mode` ends the promise, also for replies that already wait.
+    ///
+    /// The start and `CONFIG SET` refuse the policy without a link, in a cluster, and with `replication-log` or
+    /// `quorum-members`.
+    #[must_use]
+    pub const fn waiting_for_link(mut self) -> Self {
+        self.waits_for_link = true;
+        self
     }
 
     /// Declares the numbers that tune the backend. [`Self::open`] gets their values.

@@ -74,7 +74,7 @@ fn expects_offers(ctx: &ServerCtx<'_>, storage: Storage, is_empty: bool) -> bool
     let (replication, cluster) = (&ctx.server.replication, ctx.server.cluster.as_deref());
     // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
-        is_empty || replication.last_change.is_some() || replication.waits_for_acks();
+        is_empty || replication.last_change.is_some() || replication.waits_for_replicas();
 
     may_lack_data
         && storage != Storage::SyncedAof
@@ -165,7 +165,8 @@ pub(in crate::replication) fn on_recovery_failed(ctx: &mut ServerCtx<'_>) {
 pub(in crate::replication) fn end_recovery_after_write(ctx: &mut ServerCtx<'_>) {
     let replication = &mut *ctx.server.replication;
     // Confirmed writes matter more than those after the restart, which nobody has confirmed.
-    let has_confirmed_writes = replication.waits_for_acks() || replication.has_confirming_link();
+    let has_confirmed_writes =
+        replication.waits_for_replicas() || replication.has_confirming_link();
     let leading = replication.role.leading_mut();
     let Some(leading) = leading.filter(|it| it.has_run_write && !has_confirmed_writes) else {
         return;
@@ -296,7 +297,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
 /// Whether writes accepted since the restart may be discarded. They may if they were never guaranteed: their replies
 /// wait for replicas, or Sentinel may replace this primary.
 fn has_arbiter(server: &ServerState) -> bool {
-    server.replication.waits_for_acks() || sentinel_clients(server).next().is_some()
+    server.replication.waits_for_replicas() || sentinel_clients(server).next().is_some()
 }
 
 /// For a cluster primary that has lost data: keeps asking a replica to take over, until one does or the time is up.

@@ -215,7 +215,7 @@ fn released_to_replicas(server: &ServerState) -> u64 {
         && aof.released < server.propagation.last_record_end();
 
     let end = replication.backlog.end();
-    if waits_for_sync && replication.streams() && !replication.waits_for_acks() {
+    if waits_for_sync && replication.streams() && !replication.waits_for_replicas() {
         replication.stream_offset(aof.released).min(end)
     } else {
         let gathered_from = replication.gathered_from(server.now.monotonic);

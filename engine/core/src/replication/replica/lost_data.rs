@@ -150,7 +150,7 @@ pub(super) fn live_keys(server: &ServerState) -> u64 {
 /// operator may give up the data.
 pub(in crate::replication) fn confirms_writes(replication: &Replication) -> bool {
     let follows_log = replication.primary().is_some_and(Upstream::is_log);
-    replication.would_wait_for_acks() || replication.has_confirming_link() || follows_log
+    replication.would_wait_for_replicas() || replication.has_confirming_link() || follows_log
 }
 
 /// Whether the primary may copy the data of this replica. That does not depend on an offer, which a restart would forget.

@@ -133,7 +133,7 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
         tail_dropped_at: Some(replication.tail_dropped_at),
         keys: live_keys(server),
         keys_min_percent: u64::from(settings.replica_min_keys_percent),
-        are_acknowledged: replication.would_wait_for_acks()
+        are_acknowledged: replication.would_wait_for_replicas()
             && primary.is_some_and(|primary| primary.was_online),
     }
 }
