@@ -7,7 +7,6 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
 use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
-use crate::benchmarks::miss_ratio::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
 use crate::record::row::Timeline;
@@ -130,9 +129,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
 
     for comparison in comparisons(&rows) {
         let mut block = block_of(&comparison, &common);
-        if [MISS_RATIO, BYTE_MISS_RATIO, HIT_RATIO].contains(&comparison.label.as_str()) {
-            block.charts.extend(curves::of_sweeps(&comparison, &common));
-        }
+        block.charts.extend(curves::of_sweeps(&comparison, &common));
         blocks.push(block);
     }
     for (title, charts) in curves::of_benchmark(&rows) {
@@ -271,6 +268,7 @@ fn details(rows: &[Row]) -> Option<Table> {
 mod tests {
     use super::*;
     use crate::benchmarks::miss_ratio::AGAINST_FIFO;
+    use crate::benchmarks::miss_ratio::MISS_RATIO;
     use crate::record::row::row;
 
     #[test]

@@ -126,8 +126,9 @@ pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario) -> Vec<Chart
 
             let x = axis_through(&format!("parameter {param}"), values);
             let series = lines_of_sweep(line, &param, x.range);
+            let title = format!("{}, by {param}", figure_title(&scenario));
             charts.push(Chart {
-                title: format!("{}, by {param}", figure_title(&scenario)),
+                title: title.trim_start_matches(", ").to_owned(),
                 width: HALF,
                 height: 210.0,
                 x,

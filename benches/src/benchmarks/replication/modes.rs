@@ -35,7 +35,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         is acknowledged when the primary has it (async, log), when WAIT reports a replica (wait), or when a majority \
         (quorum, lease) or all of the servers have it. Only with durable do the servers have an AOF, and elect the new \
         primary themselves. With log, replicas follow Dovetail's replication log, whose broker is emulated unless \
-        `broker` names a real one.",
+        `broker` names a real one. `delay` does not apply to an outside link, which has replicas and a measured loss only \
+        if a server can follow it. With LINK+MODE, a write is acknowledged when the link has it.",
     params: &[
         ACK.with_default("all"),
         WORKLOAD,
@@ -46,13 +47,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         )
         .checked_by(without_login)
         .with_role(Role::Setting),
+        Parameter::integer("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8),
         Parameter::text(
             "delay",
             "1",
             "one-way network delay between servers, and to the emulated broker, in milliseconds",
         )
         .within(0.0, 200.0),
-        Parameter::integer("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8),
         Parameter::integer("replicas", "2", "replicas of the primary").within(1.0, 100.0),
         CLIENTS,
         SECONDS.with_default("0.6"),

@@ -29,7 +29,7 @@ const LINK_COLUMNS: [(&str, &str); 2] = [("link ack (ms)", LINK_ACK), ("writes/s
 const ONLY_LINKS: &str = "No verdict: links are for experiments, and promise nothing about reads, restarts or failovers.";
 const ABOUT_LINKS: &str = "A link alone does not delay replies. With LINK+MODE, the reply to a write waits until the link \
     has acknowledged it. The link ack is the median time until then, and writes/s is the throughput without a limit on the \
-    rate. Lost writes are measured only if a server can follow the link.";
+    rate. Both come from SETs, also with a recording. Lost writes are measured only if a server can follow the link.";
 const WITHOUT_DURABLE: &str = "These setups have no AOF, so a power failure of all servers loses acknowledged writes. \
     The mode durable prevents that, but this run has not measured it, or its disk was too slow.";
 const ABOUT_HOSTS: &str = "A block replaces your present lines for replication, including replicaof and quorum-members. HOST1 and the \

@@ -33,7 +33,7 @@ fn unconfirmed_read(is_in_cluster: bool) -> String {
     format!("-{}\r\n", no_quorum_error(is_in_cluster))
 }
 
-/// Replaces the replies that wait for acknowledgements by errors, because none will come.
+/// Replaces the replies that wait for the rounds of a term that has ended by errors.
 #[cold]
 fn abandon_replies(server: &mut ServerState) {
     let read = unconfirmed_read(server.cluster.is_some());
@@ -160,7 +160,7 @@ fn delay_until(server: &ServerState, id: ConnId, round: ReadRound) -> Option<Off
     let conn = server.clients.get(id)?;
     // A client may have sent other requests just before PSYNC.
     let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
-    let is_exempt = !(has_data && server.replication.is_linearizable());
+    let is_exempt = !(has_data && server.replication.would_wait_for_acks());
     let until = if conn.session.has(SessionFlags::REPLICA) && is_exempt {
         Offsets::default()
     } else {

@@ -217,9 +217,6 @@ fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Rel
         replication.return_to_previous_id();
     }
     replication.note_replicated_changes(ctx.keyspace);
-    // A linearizable shard does this when its term ends.
-    replication.has_abandoned_replies |= !replication.is_linearizable()
-        && replication.released() < ctx.propagation.last_record_end();
 
     match &mut replication.role.0 {
         Role::Replica(previous) => upstream.inherit(previous, relation, now),

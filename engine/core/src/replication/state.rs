@@ -145,8 +145,6 @@ pub(crate) struct Replication {
     policy_waits: bool,
     /// Whether it gets those of the link, instead of those of the replicas.
     policy_counts_link: bool,
-    /// This server has become a replica while replies waited for acknowledgements, so they must become errors.
-    pub(super) has_abandoned_replies: bool,
     copies: u32,
     pub(super) restriction: ReplicationRestriction,
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
@@ -193,7 +191,6 @@ impl Replication {
             ack_policy: (ASYNCHRONOUS.open)(1, ParameterValues::NONE),
             policy_waits: false,
             policy_counts_link: false,
-            has_abandoned_replies: false,
             copies: 1,
             restriction: ReplicationRestriction::None,
             log_to_stream_offset: 0,

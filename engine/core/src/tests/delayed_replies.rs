@@ -253,12 +253,3 @@ fn the_reply_to_a_promotion_does_not_wait_for_replicas() {
     assert_eq!(rig.run(sentinel, &pending), replies);
     assert_eq!(rig.run(client, &["GET a"]), "", "it shows what may be lost");
 }
-
-#[test]
-fn demotion_does_not_confirm_the_writes_that_wait() {
-    let (mut rig, client) = rig_without_acknowledgements();
-    let operator = rig.connect();
-    assert_eq!(rig.run(client, &["SET a 1"]), "");
-    assert_eq!(rig.run(operator, &["REPLICAOF 10.0.0.1 6379"]), "+OK\r\n");
-    assert_eq!(rig.received(client), REFUSED);
-}

@@ -502,3 +502,15 @@ fn waiting_for_the_replication_log_is_refused() {
     assert!(reply.contains("combined with replication-log"), "{reply}");
     assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
 }
+
+#[test]
+fn neither_a_sync_nor_a_demotion_confirms_a_write_that_waits_for_the_link() {
+    let (mut rig, client, _wire) = rig_waiting_for_link();
+    assert_eq!(rig.run(client, &["SET a 1", "SYNC"]), "");
+
+    let (writer, operator) = (rig.connect(), rig.connect());
+    assert_eq!(rig.run(writer, &["SET b 1"]), "");
+    assert_eq!(rig.run(operator, &["REPLICAOF 10.0.0.1 6379"]), "+OK\r\n");
+    rig.advance_ms(10_000);
+    assert_eq!(rig.received(writer), "");
+}

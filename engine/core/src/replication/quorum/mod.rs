@@ -209,14 +209,11 @@ impl Replication {
         self.quorum.as_ref()?.voter.marker()
     }
 
-    /// Whether this server has been demoted or has ended a term since the last call, so that nothing will confirm the
-    /// replies that wait.
+    /// Whether a term has ended since the last call, so that no round will confirm the replies that wait.
     #[inline]
     pub(crate) fn take_abandoned_replies(&mut self) -> bool {
-        let was_demoted = std::mem::take(&mut self.has_abandoned_replies);
         let quorum = self.quorum.as_deref_mut();
         quorum.is_some_and(|quorum| std::mem::take(&mut quorum.has_abandoned_replies))
-            || was_demoted
     }
 
     /// Notes that the dataset has a part of a change, or is gone, so that its marker does not describe it.
