@@ -267,8 +267,7 @@ fn details(rows: &[Row]) -> Option<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::miss_ratio::AGAINST_FIFO;
-    use crate::benchmarks::miss_ratio::MISS_RATIO;
+    use crate::benchmarks::miss_ratio::{AGAINST_FIFO, MISS_RATIO};
     use crate::record::row::row;
 
     #[test]

@@ -10,8 +10,9 @@ use super::spec::{Flags, Run, Spec, Traits};
 use super::{Module, is_not_yet_here};
 use crate::CommandInfo;
 use dovetail_acl::{Catalog, CommandFacts};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Protocol};
 use std::any::Any;
+use std::cell::OnceCell;
 use std::fmt;
 
 /// The position of a command in the table.
@@ -90,6 +91,8 @@ pub struct CommandTable {
     /// The commands that `rename-command` has changed.
     renamed: Vec<CommandId>,
     modules: &'static [&'static Module],
+    /// The reply to COMMAND in RESP2 and in RESP3, once a client has asked for it.
+    descriptions: [OnceCell<Vec<u8>>; 2],
 }
 
 /// Marks a slot of the index that has no command.
@@ -130,6 +133,7 @@ impl CommandTable {
         modules: &'static [&'static Module],
     ) -> Self {
         let mut table = Self {
+            descriptions: Default::default(),
             rows: Vec::new(),
             index: Vec::new(),
             top_level: 0,
@@ -212,6 +216,7 @@ impl CommandTable {
     /// Rebuilds the hash index over the current names of the top-level commands, with linear
     /// probing.
     fn reindex(&mut self) {
+        self.descriptions = Default::default();
         // At most one slot in eight is used, which keeps the probe sequences short.
         let size = (self.top_level * 8).next_power_of_two();
         self.index = vec![EMPTY; size];
@@ -387,6 +392,11 @@ impl CommandTable {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// The reply to COMMAND in `protocol`. Cluster clients ask for it whenever they connect, so `write` runs only once.
+    pub fn description(&self, protocol: Protocol, write: impl FnOnce() -> Vec<u8>) -> &[u8] {
+        self.descriptions[usize::from(protocol == Protocol::Resp3)].get_or_init(write)
     }
 
     /// Renames the command `from` to `to`; an empty `to` removes it. Does nothing with a command of Redis or Valkey

@@ -181,6 +181,7 @@ pub(crate) trait Caller {
 }
 
 impl Caller for ServerCtx<'_> {
+    #[inline]
     fn session(&mut self) -> &mut Session {
         let session = self.server.clients.session_mut(self.conn);
         session.expect("a command runs for a connection that is there")

@@ -40,19 +40,28 @@ fn build() -> Result<()> {
     let c_files = copy_sources(&original, &patched)?;
     patch::apply(&patched)?;
 
+    // In one file, the compiler can inline Lua's functions into the interpreter. `luaall_c` makes them private.
+    // `luaconf.h` is read only once, so it must see `LUA_CORE`. Lua's macro `getline` would break a later `stdio.h`.
+    let mut all = "#define luaall_c\n#define LUA_CORE\n#include <stdio.h>\n".to_owned();
+    all.extend(c_files.iter().map(|name| format!("#include \"{name}\"\n")));
+    let one_file = patched.join("all.c");
+    fs::write(&one_file, all)?;
+
     let mut compiler = cc::Build::new();
     // With this definition, Lua raises errors with `_longjmp`, which makes no system call for the signal mask.
     compiler.define("LUA_USE_POSIX", None);
+    // Otherwise no exported function is inlined, because a shared library could replace it.
+    compiler.flag_if_supported("-fno-semantic-interposition");
     if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
         // Tests spend much time in the interpreter.
         compiler.opt_level_str("s");
     }
-    compiler.warnings(false).files(c_files);
+    compiler.warnings(false).file(one_file);
     Ok(compiler.try_compile("lua5.1")?)
 }
 
-/// Copies Lua's sources from the folder `from` to the folder `to`. Returns the copies that must be compiled, sorted.
-fn copy_sources(from: &Path, to: &Path) -> Result<Vec<PathBuf>> {
+/// Copies Lua's sources from the folder `from` to the folder `to`. Returns the names of those that must be compiled, sorted.
+fn copy_sources(from: &Path, to: &Path) -> Result<Vec<String>> {
     fs::create_dir_all(to)?;
     let mut c_files = Vec::new();
     for entry in fs::read_dir(from)? {
@@ -63,7 +72,7 @@ fn copy_sources(from: &Path, to: &Path) -> Result<Vec<PathBuf>> {
 
         let is_c = copy.extension().is_some_and(|extension| extension == "c");
         if is_c && !UNUSED_FILES.iter().any(|unused| name == *unused) {
-            c_files.push(copy);
+            c_files.push(name.to_string_lossy().into_owned());
         }
     }
     c_files.sort();

@@ -34,7 +34,7 @@ const EDITS: &[Edit] = &[
     Edit {
         file: "lstring.c",
         old: "TString *luaS_newlstr (lua_State *L, const char *str, size_t l) {\n  GCObject *o;",
-        new: "void luaS_keyhash (TString *key) {
+        new: "LUAI_FUNC void luaS_keyhash (TString *key) {
   const char *str = getstr(key);
   size_t l = key->tsv.len;",
     },
@@ -75,6 +75,12 @@ TString *luaS_newlstr (lua_State *L, const char *str, size_t l) {
         old: "return hashstr(t, rawtsvalue(key));",
         new: "if (rawtsvalue(key)->tsv.keyhash == 0) luaS_keyhash(rawtsvalue(key));
       return hashstr(t, rawtsvalue(key));",
+    },
+    // Most keys are names, of globals or of fields. They skip the dispatch on the type of the key.
+    Edit {
+        file: "lvm.c",
+        old: "*res = luaH_get(h, key);",
+        new: "*res = ttisstring(key) ? luaH_getstr(h, rawtsvalue(key)) : luaH_get(h, key);",
     },
 ];
 

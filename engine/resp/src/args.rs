@@ -5,6 +5,7 @@
 //! `fill` have their own buffers, and can be stored without a copy.
 
 use bytes::Bytes;
+use std::ops::Range;
 
 /// The offset and length of one argument of a request in the received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +189,14 @@ impl<'a> Args<'a> {
         self.spans[index].start == LARGE
     }
 
+    /// The total length of the arguments that are not large.
+    #[must_use]
+    #[inline]
+    pub fn copied_bytes(&self) -> usize {
+        let inline = self.spans.iter().filter(|span| span.start != LARGE);
+        inline.map(|span| span.len as usize).sum()
+    }
+
     /// A close upper bound of the request's size in RESP ([`Self::wire_bytes`]). O(1) unless there are large arguments.
     #[must_use]
     #[inline]
@@ -215,7 +224,8 @@ fn decimal_digits(number: usize) -> usize {
     number.checked_ilog10().unwrap_or(0) as usize + 1
 }
 
-/// A request that owns its arguments, so that it outlives the received bytes.
+/// A request that owns its arguments, so that it outlives the received bytes. With [`Self::append`], several requests can
+/// share its buffers.
 #[derive(Clone, Debug, Default)]
 pub struct OwnedArgs {
     bytes: Vec<u8>,
@@ -227,16 +237,47 @@ impl OwnedArgs {
     /// Copies the arguments of `args`. Shares the buffers of large ones.
     #[must_use]
     pub fn copy_of(args: &Args<'_>) -> Self {
-        let mut owned = Self::default();
+        let mut owned = Self::with_capacity(args.len(), args.copied_bytes());
+        owned.append(args);
+        owned
+    }
+
+    /// No arguments yet, but room for `count` of them with `bytes` together.
+    #[must_use]
+    #[inline]
+    pub fn with_capacity(count: usize, bytes: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(bytes),
+            spans: Vec::with_capacity(count),
+            large: Vec::new(),
+        }
+    }
+
+    /// Adds the arguments of `args` as [`Self::copy_of`] does. Returns their indexes, for [`Self::part`].
+    pub fn append(&mut self, args: &Args<'_>) -> Range<usize> {
+        let first = self.spans.len();
         for index in 0..args.len() {
             if args.is_large(index) {
-                owned.spans.push(Span::large(owned.large.len()));
-                owned.large.push(args.keep(index));
+                self.spans.push(Span::large(self.large.len()));
+                self.large.push(args.keep(index));
             } else {
-                owned.push(args.get(index));
+                self.push(args.get(index));
             }
         }
-        owned
+        first..self.spans.len()
+    }
+
+    /// The request for which [`Self::append`] has returned `indexes`.
+    #[must_use]
+    #[inline]
+    pub fn part(&self, indexes: Range<usize>) -> Args<'_> {
+        Args::new(&self.bytes, &self.spans[indexes], &self.large)
+    }
+
+    /// Frees the room for further arguments.
+    pub fn shrink_to_fit(&mut self) {
+        self.bytes.shrink_to_fit();
+        self.spans.shrink_to_fit();
     }
 
     /// A request with these arguments.
@@ -249,6 +290,7 @@ impl OwnedArgs {
         owned
     }
 
+    #[inline]
     fn push(&mut self, arg: &[u8]) {
         self.spans.push(Span::inline(self.bytes.len(), arg.len()));
         self.bytes.extend_from_slice(arg);
@@ -262,6 +304,7 @@ impl OwnedArgs {
 
     /// The memory of the request, in bytes.
     #[must_use]
+    #[inline]
     pub fn memory(&self) -> usize {
         let large: usize = self.large.iter().map(Bytes::len).sum();
         self.bytes.capacity() + self.spans.capacity() * size_of::<Span>() + large

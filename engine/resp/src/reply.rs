@@ -77,6 +77,14 @@ fn copy_ends<const N: usize>(from: &[u8], to: &mut [u8]) -> bool {
     true
 }
 
+/// Appends a result of [`short_digits`]. All eight bytes are copied, because a fixed size needs no call of `memcpy`.
+#[inline]
+fn append_short_digits(out: &mut Vec<u8>, (digits, len): ([u8; 8], usize)) {
+    let end = out.len() + len;
+    out.extend_from_slice(&digits);
+    out.truncate(end);
+}
+
 /// Writes the replies to one connection.
 #[derive(Debug)]
 pub struct Reply<'a> {
@@ -179,7 +187,10 @@ impl Reply<'_> {
             return;
         };
         out.push(kind);
-        write_i64(out, value);
+        match short_digits(value) {
+            Some(digits) => append_short_digits(out, digits),
+            None => write_i64(out, value),
+        }
         out.extend_from_slice(b"\r\n");
     }
 
@@ -221,11 +232,8 @@ impl Reply<'_> {
             return;
         };
 
-        // All eight bytes are copied, because a fixed size needs no call of `memcpy`.
         out.extend_from_slice(&HEADERS[len][..4]);
-        let end = out.len() + len;
-        out.extend_from_slice(&digits);
-        out.truncate(end);
+        append_short_digits(out, (digits, len));
         out.extend_from_slice(b"\r\n");
     }
 

@@ -8,6 +8,7 @@ mod batch;
 mod bullmq;
 mod caches;
 mod data;
+mod feeds;
 mod leaderboard;
 mod limiters;
 mod queues;
@@ -61,6 +62,7 @@ const WORKLOADS: &[Definition] = &[
     bullmq::BULLMQ,
     queues::SIDEKIQ,
     queues::STREAMS,
+    queues::TRANSACTION,
     limiters::COUNTER,
     limiters::WINDOW,
     limiters::TOKEN_BUCKET,
@@ -68,6 +70,7 @@ const WORKLOADS: &[Definition] = &[
     sessions::STRING,
     sessions::HASH,
     leaderboard::LEADERBOARD,
+    feeds::FEEDS,
     caches::CACHE,
     caches::EVICT_ALLKEYS,
     caches::EVICT_VOLATILE,

@@ -136,3 +136,36 @@ impl Workload for Streams {
         MESSAGES_PER_TURN.into()
     }
 }
+
+pub(super) const TRANSACTION: Definition = Definition::of::<TaskResults>("transaction", 20_000);
+
+/// An operation stores the result of a task with five writes in a transaction, which is how redis-py sends a pipeline by
+/// default. An item is a task.
+#[derive(Default)]
+struct TaskResults;
+
+fn finish_task(task: u32, data: &mut Data, batch: &mut Batch) {
+    let (job, result) = (format!("job:{task}"), format!("result:{task}"));
+    let (ended_at, value) = (1_790_000_000 + data.next_serial(), data.token(80));
+    batch.push_transaction(|batch| {
+        let status = command!["HSET", job, "status", "finished", "ended_at", ended_at];
+        batch.push(status, Reply::Integer(0));
+        batch.push(command!["EXPIRE", job, 86_400], Reply::Integer(1));
+        batch.push(command!["SET", result, value, "EX", 86_400], Reply::OK);
+        batch.push(
+            command!["HINCRBY", "worker", "done", 1],
+            Reply::IntegerIn(1..=i64::MAX),
+        );
+        batch.push(command!["PUBLISH", job, "finished"], Reply::Integer(0));
+    });
+}
+
+impl Workload for TaskResults {
+    fn write_item(&mut self, item: u32, data: &mut Data, batch: &mut Batch) {
+        finish_task(item, data, batch);
+    }
+
+    fn write_turn(&mut self, _connection: u32, data: &mut Data, batch: &mut Batch) {
+        finish_task(data.any_item(), data, batch);
+    }
+}

@@ -11,7 +11,7 @@ use dovetail_command::table::Row;
 use dovetail_command::{
     CmdError, CommandId, CommandInfo, CommandTable, Flags, Group, Keys, Outcome, docs, refuse,
 };
-use dovetail_resp::{Args, OwnedArgs, Reply};
+use dovetail_resp::{Args, OwnedArgs, Protocol, Reply, ReplyBuf};
 
 const PER_ARGUMENT: &str = "O(N) where N is the number of arguments";
 const PER_COMMAND: &str = "O(N) where N is the number of commands";
@@ -118,10 +118,9 @@ fn getkeysandflags(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// names. Without names, it describes all commands.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() <= 2 {
-        ctx.reply.array(ctx.commands.top_level().count());
-        for (id, _) in ctx.commands.top_level() {
-            describe(&mut ctx.reply, ctx.commands, id);
-        }
+        let (commands, protocol) = (ctx.commands, ctx.reply.protocol);
+        let all = commands.description(protocol, || describe_all(commands, protocol));
+        ctx.reply.raw(all);
         return Ok(());
     }
 
@@ -141,6 +140,16 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     Ok(())
+}
+
+fn describe_all(commands: &CommandTable, protocol: Protocol) -> Vec<u8> {
+    let buf = &mut ReplyBuf::new();
+    let mut reply = Reply { buf, protocol };
+    reply.array(commands.top_level().count());
+    for (id, _) in commands.top_level() {
+        describe(&mut reply, commands, id);
+    }
+    buf.to_vec()
 }
 
 /// COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: lists command names.

@@ -11,6 +11,7 @@ use dovetail_command::CommandId;
 use dovetail_command::table::LookupError;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::Value;
+use dovetail_memory::prefetch;
 use dovetail_resp::{Args, Limits, Parser, Stop};
 use std::ops::Range;
 
@@ -40,6 +41,20 @@ impl Frame {
     fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
         let (spans, large) = parser.argv();
         Args::new(bytes, &spans[self.arg_range.clone()], large)
+    }
+
+    /// The `member` or `field` argument, if the command has one.
+    #[inline]
+    fn element_in<'a>(
+        &self,
+        server: &ServerState,
+        parser: &'a Parser,
+        bytes: &'a [u8],
+    ) -> Option<&'a [u8]> {
+        match server.commands.row(self.command.ok()?).element_arg {
+            0 => None,
+            index => self.args_in(parser, bytes).try_get(index.into()),
+        }
     }
 
     fn postponed(&self) -> RunEnd {
@@ -140,7 +155,7 @@ pub(super) fn frame_batch(
     }
 }
 
-/// Looks up the commands of a batch and prefetches their first keys.
+/// Looks up the commands of a batch and prefetches their first keys with their values.
 pub(super) fn prefetch_keys(
     server: &ServerState,
     id: ConnId,
@@ -150,8 +165,8 @@ pub(super) fn prefetch_keys(
 ) {
     let many = frames.len() > 1;
     hash_keys(server, id, bytes, parser, frames, many);
-    if many && prefetch_records(server, id, frames) {
-        prefetch_elements(server, id, bytes, parser, frames);
+    if many {
+        prefetch_values(server, id, bytes, parser, frames);
     }
 }
 
@@ -194,78 +209,65 @@ pub(super) fn hash_keys(
     }
 }
 
-/// Prefetches the records of the keys, whose buckets were prefetched before. Returns whether two consecutive requests
-/// have the same key.
-#[inline]
-pub(super) fn prefetch_records(server: &ServerState, id: ConnId, frames: &[Frame]) -> bool {
+/// Prefetches the records of the keys, whose buckets were prefetched before. Follows them into large values if the
+/// database has many of those, or if consecutive requests have the same key, which may be one huge collection.
+pub(super) fn prefetch_values(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &[Frame],
+) {
     let db = db_of(server, id);
-    let mut last = None;
-    let mut repeats_key = false;
-    for hash in frames.iter().filter_map(Frame::key_hash) {
-        if last.replace(hash) == Some(hash) {
-            repeats_key = true
-        } else {
-            db.prefetch_record(hash)
-        }
-    }
-    repeats_key
-}
+    let follows_all = db.has_many_large_values();
 
-/// Prefetches elements of large collections, such as fields of a hash, where consecutive requests are
-/// about the same key: the collection is looked up once for all of them.
-#[inline]
-pub(super) fn prefetch_elements(
-    server: &ServerState,
-    id: ConnId,
-    bytes: &[u8],
-    parser: &Parser,
-    frames: &[Frame],
-) {
-    for run in frames.chunk_by(|a, b| a.hashed.is_some() && a.key_hash() == b.key_hash()) {
-        if run.len() > 1 {
-            prefetch_elements_of_one_key(server, id, bytes, parser, run);
+    for frames in frames.chunks(BATCH_MAX) {
+        let mut followed = [const { None }; BATCH_MAX];
+        let mut count = 0;
+        for run in frames.chunk_by(|a, b| a.key_hash() == b.key_hash()) {
+            let record = run[0].key_hash().and_then(|hash| db.prefetch_record(hash));
+            if record.is_some() && (follows_all || run.len() > 1) {
+                followed[count] = record.map(|record| (record, run));
+                count += 1;
+            }
+        }
+
+        let records = followed[..count].iter().flatten();
+        let values = records.filter_map(|(record, run)| Some((record.object()?, *run)));
+        if values.clone().next().is_some() {
+            prefetch_large_values(server, bytes, parser, values);
         }
     }
 }
 
-/// Prefetches elements for requests that are all about one key.
-fn prefetch_elements_of_one_key(
+/// Prefetches `values`, and the elements that the requests beside each one name, such as the field of a hash. There must
+/// be at most [`BATCH_MAX`] requests.
+///
+/// Each step loads what the next one needs. Doing a step for all values overlaps their cache misses.
+fn prefetch_large_values<'a>(
     server: &ServerState,
-    id: ConnId,
     bytes: &[u8],
     parser: &Parser,
-    frames: &[Frame],
+    values: impl Iterator<Item = (&'a Value, &'a [Frame])> + Clone,
 ) {
-    let elements = frames.iter().filter_map(|frame| {
-        let row = server.commands.row(frame.command.ok()?);
-        let first_key = usize::from(row.first_key);
-        // The index of the `member` or `field` argument; 0 if the command has none.
-        let element = usize::from(row.element_arg);
-        let args = frame.args_in(parser, bytes);
-        let has_element = element > 0 && element < args.len();
-        has_element.then(|| (args.get(first_key), args.get(element)))
-    });
+    values.clone().for_each(|(value, _)| prefetch(value));
+    values.clone().for_each(|(value, _)| value.prefetch_head());
 
-    let mut elements = elements.peekable();
-    let Some(&(key, _)) = elements.peek() else {
-        return;
-    };
-    let Some(value) = db_of(server, id).large(&server.keyspace.key(key)) else {
-        return;
-    };
-
-    // Each step loads what the next one needs. Doing a step for all elements overlaps their cache misses.
-    let mut hashes = [0; BATCH_MAX];
+    let mut elements = [None; BATCH_MAX];
     let mut count = 0;
-    let found = elements.filter_map(|(_, element)| value.element_hash(element));
-    for (to, hash) in hashes.iter_mut().zip(found) {
-        *to = hash;
-        count += 1;
+    for (value, frames) in values {
+        for frame in frames {
+            let element = frame.element_in(server, parser, bytes);
+            if let Some(hash) = element.and_then(|element| value.element_hash(element)) {
+                elements[count] = Some((value, hash));
+                count += 1;
+            }
+        }
     }
 
     for step in 0..Value::PREFETCH_STEPS {
-        for &hash in &hashes[..count] {
-            value.prefetch_element(hash, step);
+        for (value, hash) in elements[..count].iter().flatten() {
+            value.prefetch_element(*hash, step);
         }
     }
 }

@@ -7,10 +7,7 @@
 //! Invariants: 1. At most one chunk of each connection is collected. 2. The collected requests run before
 //! any other request or event is handled.
 
-use super::batch::{
-    Frame, RunEnd, db_index, finish_frame, hash_keys, prefetch_elements, prefetch_records,
-    run_batch,
-};
+use super::batch::{Frame, RunEnd, db_index, finish_frame, hash_keys, prefetch_values, run_batch};
 use super::flags::SessionFlags;
 use super::limits::{check_input_limit, keep_input};
 use super::turn::Turn;
@@ -143,7 +140,7 @@ impl CrossClientBatch {
             chunks,
         } = self;
 
-        // Prefetch in three stages, each of which needs the one before: buckets, records, elements.
+        // The buckets of all keys come first, because they lead to the values.
         for chunk in &*chunks {
             hash_keys(
                 server,
@@ -156,15 +153,11 @@ impl CrossClientBatch {
         }
 
         if has_several {
-            for chunk in &*chunks {
-                prefetch_records(server, chunk.conn, &frames[chunk.frames.clone()]);
-            }
-            // Prefetch elements for each run of two or more connections that use the same database.
             let dbs = chunks.chunk_by(|a, b| db_index(server, a.conn) == db_index(server, b.conn));
             for chunks in dbs {
-                let [first, .., last] = chunks else { continue };
+                let (first, last) = (&chunks[0], &chunks[chunks.len() - 1]);
                 let frames = &frames[first.frames.start..last.frames.end];
-                prefetch_elements(server, first.conn, bytes, parser, frames);
+                prefetch_values(server, first.conn, bytes, parser, frames);
             }
         }
 

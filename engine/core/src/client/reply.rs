@@ -160,8 +160,8 @@ fn delay_until(server: &ServerState, id: ConnId, round: ReadRound) -> Option<Off
     let conn = server.clients.get(id)?;
     // A client may have sent other requests just before PSYNC.
     let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
-    let is_exempt = !(has_data && server.replication.would_wait_for_acks());
-    let until = if conn.session.has(SessionFlags::REPLICA) && is_exempt {
+    let needs_acks = has_data && server.replication.would_wait_for_acks();
+    let until = if conn.session.has(SessionFlags::REPLICA) && !needs_acks {
         Offsets::default()
     } else {
         required_offsets(server, conn, round)

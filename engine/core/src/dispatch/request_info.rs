@@ -1,7 +1,7 @@
 //! The flags and the keys of a request: those of its command, of the script that it runs, or of its whole transaction.
 
 use crate::ctx::{Caller as _, ServerCtx};
-use crate::transaction::QueuedCommand;
+use crate::transaction::QueuedCommands;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_command::keys::keys_of;
 use dovetail_command::spec::{Flags, Traits};
@@ -64,9 +64,9 @@ pub(crate) fn request_flags(
 }
 
 /// The combined flags of the queued commands.
-pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: &[QueuedCommand]) -> RequestFlags {
-    let flags = queue.iter().map(|queued| {
-        let flags = effective_flags(ctx, queued.command, &queued.args.args());
+pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: QueuedCommands<'_>) -> RequestFlags {
+    let flags = queue.map(|queued| {
+        let flags = effective_flags(ctx, queued.command, &queued.args);
         RequestFlags::of_one(flags)
     });
     let neutral = RequestFlags {
@@ -79,17 +79,17 @@ pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: &[QueuedCommand]) -> Requ
 /// Whether a request runs a script, itself or as a part of its transaction.
 pub(crate) fn runs_script(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
     let is_script = |id| ctx.commands.row(id).spec.group == Group::Scripting;
-    let queue = commands_of_exec(ctx, command);
-    is_script(command) || queue.iter().any(|queued| is_script(queued.command))
+    let mut queue = commands_of_exec(ctx, command);
+    is_script(command) || queue.any(|queued| is_script(queued.command))
 }
 
 /// The queued commands that a request will run: those of the client's transaction if `command` is EXEC, otherwise none.
 pub(crate) fn commands_of_exec<'c>(
     ctx: &'c ServerCtx<'_>,
     command: CommandId,
-) -> &'c [QueuedCommand] {
+) -> QueuedCommands<'c> {
     let multi = runs_queue(ctx, command).then(|| ctx.multi()).flatten();
-    multi.map_or(&[], |multi| multi.queue())
+    multi.map_or_else(QueuedCommands::default, |multi| multi.queue().iter())
 }
 
 /// Whether the command is EXEC.
@@ -202,6 +202,6 @@ pub(crate) fn each_arg_with_slot(
     };
     visit_all(command, args);
     for queued in commands_of_exec(ctx, command) {
-        visit_all(queued.command, &queued.args.args());
+        visit_all(queued.command, &queued.args);
     }
 }

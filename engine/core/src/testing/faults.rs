@@ -44,9 +44,9 @@ pub(super) struct Fault {
 impl Fault {
     /// Whether the filters match the request or, for EXEC, one of the queued commands.
     fn matches_request(&self, ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
-        let mut queue = commands_of_exec(ctx, command).iter();
+        let mut queue = commands_of_exec(ctx, command);
         self.matches(ctx, command, args)
-            || queue.any(|queued| self.matches(ctx, queued.command, &queued.args.args()))
+            || queue.any(|queued| self.matches(ctx, queued.command, &queued.args))
     }
 
     fn matches(&self, ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {

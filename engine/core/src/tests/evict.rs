@@ -317,6 +317,18 @@ fn a_transaction_queues_no_more_writes_than_there_is_room_for() {
 }
 
 #[test]
+fn small_queued_writes_count_for_little_more_than_their_arguments() {
+    let (mut rig, conn, scale) = rig("noeviction");
+    rig.limit(conn, LIMIT);
+    rig.run(conn, &["MULTI"]);
+    for _ in 0..100 {
+        rig.set_excess(&scale, 0);
+        scale.held.set(scale.held.get() - 4_000);
+        assert_eq!(rig.run(conn, &["SET k v"]), "+QUEUED\r\n");
+    }
+}
+
+#[test]
 fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     let (mut rig, conn, scale) = rig("allkeys-sieve");
     rig.outgrow_heap(conn);

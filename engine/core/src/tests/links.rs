@@ -449,9 +449,10 @@ fn reply_leaves_when_the_link_has_acknowledged_its_write() {
 #[test]
 fn stalled_link_holds_replies_until_they_are_uncertain_whatever_replicas_have() {
     let (mut rig, client, _wire) = rig_waiting_for_link();
-    let replica = attach_replica(&mut rig);
+    let replica = attach_replica(&mut rig, 7001);
     assert_eq!(rig.run(client, &["SET a 1"]), "");
-    acknowledge(&mut rig, replica);
+    let end = rig.engine.server.replication.backlog().end();
+    acknowledge(&mut rig, replica, end);
 
     let timeout = rig.engine.config().replication.repl_ack_timeout_ms;
     rig.advance_ms(u64::from(timeout) - 1);
@@ -494,7 +495,7 @@ fn policy_that_is_selected_later_knows_what_the_link_has() {
 #[test]
 fn waiting_for_the_replication_log_is_refused() {
     let mut options = parts_with_link(&[], &Rc::default());
-    options.config.replication.replication_log = b"nats://log"[..].into();
+    options.config.replication.replication_log = b"nats://log".to_vec().into();
     let mut rig = Rig::with(options);
     let client = rig.connect();
 
@@ -511,6 +512,7 @@ fn neither_a_sync_nor_a_demotion_confirms_a_write_that_waits_for_the_link() {
     let (writer, operator) = (rig.connect(), rig.connect());
     assert_eq!(rig.run(writer, &["SET b 1"]), "");
     assert_eq!(rig.run(operator, &["REPLICAOF 10.0.0.1 6379"]), "+OK\r\n");
-    rig.advance_ms(10_000);
+    rig.end_iteration();
     assert_eq!(rig.received(writer), "");
+    assert!(rig.peers[writer].closed.is_some());
 }

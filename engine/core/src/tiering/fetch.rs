@@ -432,7 +432,7 @@ fn each_cold_of_unit(
 
     for queued in commands_of_exec(ctx, command) {
         let spec = ctx.commands.row(queued.command).spec;
-        let args = queued.args.args();
+        let args = queued.args;
         if spec.traits.intersects(Traits::SELECTS_DATABASE) {
             db = db_index(ctx, args.get(1)).unwrap_or(db);
         }

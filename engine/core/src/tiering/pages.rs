@@ -16,7 +16,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, CommandId, Group, Server as _};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, TieredKeyspace};
 use dovetail_dataset::value::Value;
-use dovetail_resp::Args;
+use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::value_type::PageReader as _;
 
 /// Whether no command of `group` looks at the elements of the paged `value`.
@@ -142,9 +142,8 @@ pub(super) fn start_reads(
         }
     }
 
-    let queue = commands_of_exec(ctx, command).iter();
-    let queue: Vec<_> = queue
-        .map(|queued| (queued.command, queued.args.clone()))
+    let queue: Vec<_> = commands_of_exec(ctx, command)
+        .map(|queued| (queued.command, OwnedArgs::copy_of(&queued.args)))
         .collect();
     for (command, args) in &queue {
         let spec = ctx.commands.row(*command).spec;

@@ -1,6 +1,7 @@
 //! Transactions: queueing commands after MULTI, and running them at EXEC.
 
-use super::state::{Multi, QueuedCommand};
+use super::queue::QueuedCommands;
+use super::state::Multi;
 use crate::client::{SessionFlags, limit_shared_values};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
@@ -13,7 +14,7 @@ use dovetail_command::options::db_index;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_config::Text;
-use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
+use dovetail_resp::{Args, Mark, ReplyBuf, Span};
 use dovetail_seam::eviction::Scope;
 
 /// The client's state before EXEC.
@@ -68,7 +69,7 @@ impl Dispatcher<'_> {
             last_write: session.last_write_offset(),
             output: self.ctx.reply.buf.mark(),
         };
-        let flags = flags_of_all(&self.ctx, &multi.queue).any();
+        let flags = flags_of_all(&self.ctx, multi.queue.iter()).any();
         // The first `begin_unit` marks the session as executing a transaction. The second makes its
         // changes one atomic group for the AOF and the replicas.
         begin_unit(&mut self.ctx, flags);
@@ -90,8 +91,8 @@ impl Dispatcher<'_> {
     /// Runs the queued commands from index `next` on.
     fn run_queue(&mut self, multi: Box<Multi>, next: usize, start: TransactionStart) {
         debug_assert!(next <= multi.queue.len(), "a queue has no command {next}");
-        for (index, queued) in multi.queue.iter().enumerate().skip(next) {
-            let args = queued.args.args();
+        for (index, queued) in (next..).zip(multi.queue.iter_from(next)) {
+            let args = queued.args;
 
             let primary_before = followed_primary(&self.ctx, queued.command);
             match self.run(Source::Transaction, queued.command, &args) {
@@ -105,7 +106,7 @@ impl Dispatcher<'_> {
             // The command was REPLICAOF or the like. Writes queued after it are not in the new
             // primary's stream, so they must prevent a partial resync.
             if followed_primary(&self.ctx, queued.command) != primary_before {
-                forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
+                forget_history_before(&mut self.ctx, multi.queue.iter_from(index + 1));
             }
 
             // A slow script or MIGRATE has suspended the transaction. The rest runs when it continues.
@@ -188,9 +189,11 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         && !multi.broken
     {
         multi.db = selected.or(multi.db);
-        let args = OwnedArgs::copy_of(args);
-        multi.write_bytes += if adds_data { args.memory() } else { 0 };
-        multi.push(QueuedCommand { command, args });
+        if adds_data {
+            let sizes = args.iter_from(0).map(|arg| arg.len() + size_of::<Span>());
+            multi.write_bytes += sizes.sum::<usize>();
+        }
+        multi.queue.push(command, args);
         ctx.server.clients.update_memory(ctx.conn);
     }
 
@@ -243,7 +246,7 @@ fn can_store_queued_writes(ctx: &mut ServerCtx<'_>) -> bool {
 
 /// Prevents a partial resync if a transaction has writes queued after a REPLICAOF. These writes still run, but their
 /// changes are not in the stream of the new primary.
-fn forget_history_before(ctx: &mut ServerCtx<'_>, rest: &[QueuedCommand]) {
+fn forget_history_before(ctx: &mut ServerCtx<'_>, rest: QueuedCommands<'_>) {
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let is_read_only = ctx.config.replication.replica_read_only;
     if ctx.server.replication.is_replica()

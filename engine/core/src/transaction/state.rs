@@ -1,67 +1,36 @@
 //! A client's transaction state: the queue between MULTI and EXEC, and the keys that it watches.
 
+use super::queue::Queue;
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_dataset::keyspace::Watched;
-use dovetail_resp::OwnedArgs;
 
 /// The memory of a watched key in its database, in bytes, besides its name: its entry in the table.
 const WATCH_ENTRY_BYTES: usize = 120;
-
-/// A queued command.
-#[derive(Debug)]
-pub(crate) struct QueuedCommand {
-    /// The row of the command in the command table.
-    pub(crate) command: u16,
-    /// The arguments of the command.
-    pub(crate) args: OwnedArgs,
-}
 
 /// The queue of a transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Multi {
     /// The queued commands, in order.
-    pub(super) queue: Vec<QueuedCommand>,
+    pub(super) queue: Queue,
     /// Whether a command could not be queued. EXEC then replies with EXECABORT.
     pub(super) broken: bool,
     /// The database that the next command will use, if a queued SELECT changes it.
     pub(super) db: Option<DbIndex>,
-    /// Memory of the queued arguments in bytes.
-    args_bytes: usize,
-    /// The part of it that belongs to commands that may add data.
+    /// The size of the queued commands that may add data, in bytes.
     pub(super) write_bytes: usize,
 }
 
 impl Multi {
-    /// Appends a command.
-    pub(crate) fn push(&mut self, queued: QueuedCommand) {
-        debug_assert!(
-            !self.broken,
-            "EXEC will refuse the transaction, so its queue must not grow"
-        );
-        self.args_bytes += queued.args.memory();
-        self.queue.push(queued);
-    }
-
-    /// Asserts that the memory of the arguments is the sum over the queue.
-    pub(crate) fn check(&self) {
-        let sizes = self.queue.iter().map(|queued| queued.args.memory());
-        assert_eq!(
-            self.args_bytes,
-            sizes.sum::<usize>(),
-            "the memory of the arguments that MULTI has queued"
-        );
-    }
-
     /// Memory of the queue in bytes.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        size_of::<Self>() + self.queue.capacity() * size_of::<QueuedCommand>() + self.args_bytes
+        size_of::<Self>() + self.queue.memory()
     }
 
     /// The queued commands, in order.
-    pub(crate) fn queue(&self) -> &[QueuedCommand] {
+    pub(crate) const fn queue(&self) -> &Queue {
         &self.queue
     }
 
@@ -183,7 +152,7 @@ pub(crate) fn check(clients: &Clients) {
             "whether {id:?} is in a transaction"
         );
         if let Some(multi) = transaction.multi() {
-            multi.check();
+            multi.queue.check();
         }
     }
 }

@@ -18,7 +18,9 @@ use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_
 use crate::value::{self, TAG_MODULE, TAG_STREAM, Value};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_memory::{Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry};
+use dovetail_memory::{
+    Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Prefetched, Store, VacantEntry,
+};
 use dovetail_seam::cold::Handle;
 use dovetail_seam::eviction::Touch;
 use dovetail_seam::value_type::{ModuleType, ModuleValue};
@@ -192,11 +194,18 @@ impl Db {
 
     /// Prefetches the record that `hash` probably refers to.
     #[inline]
-    pub fn prefetch_record(&self, hash: u64) {
-        self.store.prefetch_record(hash);
+    pub fn prefetch_record(&self, hash: u64) -> Option<Prefetched<'_, Value>> {
+        self.store.prefetch_record(hash)
     }
 
-    /// The value of `key` if it is stored outside its record. For prefetching only: it counts no hit or miss, does
+    /// Whether so many values are stored outside their records that they probably exceed the CPU's caches.
+    #[must_use]
+    #[inline]
+    pub fn has_many_large_values(&self) -> bool {
+        self.store.has_many_objects()
+    }
+
+    /// The value of `key` if it is stored outside its record. It counts no hit or miss, does
     /// not update the access clock, and ignores the expire time.
     #[must_use]
     #[inline]

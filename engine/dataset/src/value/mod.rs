@@ -37,6 +37,7 @@ pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{
     Body, COUNTED_TAG, EntryRef, INNER_TAGS, Mover, NewBody, RankTree, TEMPLATE_TAG, heap_bytes,
+    prefetch_all,
 };
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_without_ttls};
@@ -329,6 +330,21 @@ impl Value {
     pub fn page_in(&mut self, from: &mut dyn PageReader) {
         if let Some(value) = self.pageable_mut() {
             value.page_in(from);
+        }
+    }
+
+    /// Prefetches the fields of a collection, which every command reads first, or the beginning of a string.
+    #[inline]
+    pub fn prefetch_head(&self) {
+        /// The CPU's own prefetcher takes over from there.
+        const STRING_BYTES_MAX: usize = 1024;
+        match self {
+            Self::String(text) => prefetch_all(&text[..text.len().min(STRING_BYTES_MAX)]),
+            Self::Hash(table) | Self::Set(table) => prefetch_all(&**table),
+            Self::Zset(zset) => prefetch_all(&**zset),
+            Self::List(list) => prefetch_all(&**list),
+            Self::Stream(stream) => prefetch_all(&**stream),
+            Self::PagedString(_) | Self::Array(_) | Self::Module(_) => {}
         }
     }
 

@@ -1,20 +1,46 @@
 //! Finds entries by locator, and prefetches entries. Indexes and eviction policies refer to entries by their
 //! locators.
 
+use std::marker::PhantomData;
 use std::ptr::NonNull;
 
 use super::Table;
 use crate::entry_ref::EntryRef;
 use crate::hash::Probe;
-use crate::prefetch::line;
+use crate::prefetch::{LINE, line, lines};
 use crate::radix_queue::Locator;
+use crate::record::{Body, Kind, Record};
 use crate::segment::{Segment, SlotPos};
 use crate::slab::EntryId;
 
-/// Bytes of a cache line.
-const LINE: usize = 64;
 /// A record that starts at this offset in a cache line, or later, often ends in the next line.
 const SECOND_LINE_FROM: usize = 28;
+/// Records that take no more bytes than this together are probably in the CPU's caches.
+const CACHED_BYTES_MAX: usize = 4 << 20;
+/// The same for the number of objects. Each is a collection of several KB, or a long string.
+const CACHED_OBJECTS_MAX: usize = 500;
+/// How much of a long record is prefetched. The CPU's own prefetcher takes over from there.
+const PREFETCHED_BYTES_MAX: usize = 1024;
+
+/// A record that is being prefetched. It probably belongs to the key that was asked for, but that is not checked.
+#[derive(Debug)]
+pub struct Prefetched<'a, T>(Record<'a>, PhantomData<&'a T>);
+
+impl<'a, T> Prefetched<'a, T> {
+    /// The value, if it is an object. This reads the record, so do other work first.
+    #[must_use]
+    #[inline]
+    pub fn object(&self) -> Option<&'a T> {
+        if self.0.plan().kind() != Kind::Object {
+            return None;
+        }
+        // SAFETY: the record is one of a `Table<T>`, which has objects of T only, and 'a borrows that table.
+        match unsafe { self.0.body() } {
+            Body::Object(object) => Some(object),
+            Body::Int(_) | Body::Bytes(_) => None,
+        }
+    }
+}
 
 /// A filter for lookups by locator: all entries, or only some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,10 +163,22 @@ impl<T> Table<T> {
     }
 
     /// Second step of prefetching a key, a while after `prefetch_bucket`: loads the record that the bucket points
-    /// to.
+    /// to. In a table of long records that exceeds the CPU's caches, that includes the value.
     #[inline]
-    pub fn prefetch_record(&self, hash: u64) {
-        self.prefetch_record_of(Probe::new(hash));
+    pub fn prefetch_record(&self, hash: u64) -> Option<Prefetched<'_, T>> {
+        let id = self.prefetch_record_of(Probe::new(hash))?;
+        let record = self.record(id);
+        if self.requested > CACHED_BYTES_MAX && self.requested > self.len * LINE {
+            let len = self.slab.capacity(id).min(PREFETCHED_BYTES_MAX);
+            lines(record.address(), len);
+        }
+        Some(Prefetched(record, PhantomData))
+    }
+
+    /// Whether the objects probably exceed the CPU's caches, so that it pays to prefetch each one.
+    #[inline]
+    pub fn has_many_objects(&self) -> bool {
+        self.objects > CACHED_OBJECTS_MAX
     }
 
     /// Both steps of prefetching for a sequence of locators: the first for `later`, the second for `soon`.
@@ -157,20 +195,22 @@ impl<T> Table<T> {
         }
     }
 
+    /// Prefetches the beginning of the first record that matches `probe`, and returns its id.
     #[inline]
-    pub(crate) fn prefetch_record_of(&self, probe: Probe) {
-        if let Some(segment) = self.directory.segment(probe)
-            && let Some(pos) = segment.find(probe, |_| true)
-        {
-            if let Some(marks) = segment.marks() {
-                line(marks.get(pos).as_ptr().cast());
-            }
-            let at = self.record(segment.slot(pos).id()).address();
-            line(at);
-            if at.addr() % LINE > SECOND_LINE_FROM {
-                line(at.wrapping_add(LINE));
-            }
+    pub(crate) fn prefetch_record_of(&self, probe: Probe) -> Option<EntryId> {
+        let segment = self.directory.segment(probe)?;
+        let pos = segment.find(probe, |_| true)?;
+        if let Some(marks) = segment.marks() {
+            line(marks.get(pos).as_ptr().cast());
         }
+
+        let id = segment.slot(pos).id();
+        let at = self.record(id).address();
+        line(at);
+        if at.addr() % LINE > SECOND_LINE_FROM {
+            line(at.wrapping_add(LINE));
+        }
+        Some(id)
     }
 
     /// Prefetches the first cache line of the record at `pos`.

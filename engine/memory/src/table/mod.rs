@@ -31,7 +31,7 @@ use crate::record::{Kind, NewBody, Plan, Record, RecordMut};
 use crate::segment::{BUCKET_SLOTS, SEGMENT_BYTES, SLOTS, Segment, SlotPos};
 use crate::slab::{DetachedRecords, EntryId, Room, Slab};
 use compact::Stage;
-pub use locate::Among;
+pub use locate::{Among, Prefetched};
 use marking::Marking;
 pub use marking::{AccessBits, NewKeys};
 pub use objects::ObjectWalk;

@@ -303,12 +303,11 @@ fn only_replies(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> boo
             && !flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE | Flags::BLOCKING)
     };
 
-    let mut queue = commands_of_exec(ctx, command).iter();
+    let mut queue = commands_of_exec(ctx, command);
     match ctx.multi() {
         None => is_read(command, args),
         Some(_) => {
-            runs_queue(ctx, command)
-                && queue.all(|queued| is_read(queued.command, &queued.args.args()))
+            runs_queue(ctx, command) && queue.all(|queued| is_read(queued.command, &queued.args))
         }
     }
 }
@@ -501,7 +500,7 @@ fn check_linearizable(
     }
 
     let traits = |id| ctx.commands.row(id).spec.traits;
-    let mut queue = commands_of_exec(ctx, command).iter();
+    let mut queue = commands_of_exec(ctx, command);
     if queue.any(|queued| traits(queued.command).intersects(Traits::LEAVES_PRIMARY)) {
         return Err(CmdError::fixed(
             "ERR In this replication-mode, a transaction cannot both use data and change the role of the server",
@@ -582,10 +581,10 @@ fn overtakes_changes(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -
         return false;
     }
 
-    let mut queue = commands_of_exec(ctx, command).iter();
+    let mut queue = commands_of_exec(ctx, command);
     match ctx.multi() {
         None => leaves_primary(ctx, command, args),
-        Some(_) => queue.any(|queued| leaves_primary(ctx, queued.command, &queued.args.args())),
+        Some(_) => queue.any(|queued| leaves_primary(ctx, queued.command, &queued.args)),
     }
 }
 
@@ -818,9 +817,9 @@ fn changes_guarded_key(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>)
     };
 
     // Inside MULTI only EXEC can change the key: other commands are just queued.
-    let mut queue = commands_of_exec(ctx, command).iter();
+    let mut queue = commands_of_exec(ctx, command);
     match ctx.multi() {
         None => changes(command, args),
-        Some(_) => queue.any(|queued| changes(queued.command, &queued.args.args())),
+        Some(_) => queue.any(|queued| changes(queued.command, &queued.args)),
     }
 }

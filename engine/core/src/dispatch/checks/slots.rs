@@ -166,15 +166,15 @@ fn count_incompatible_script(
 
 /// Whether a request that has a slot names only shard channels, and no keys.
 fn has_only_channels(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
-    let queue = commands_of_exec(ctx, command);
-    if queue.is_empty() {
+    let mut queue = commands_of_exec(ctx, command);
+    if queue.len() == 0 {
         return ctx.commands.row(command).flags.intersects(Flags::PUBSUB);
     }
 
-    queue.iter().all(|queued| {
+    queue.all(|queued| {
         let row = ctx.commands.row(queued.command);
         row.flags.intersects(Flags::PUBSUB)
-            || keys_of(row.spec, &queued.args.args()).is_ok_and(|keys| keys.is_empty())
+            || keys_of(row.spec, &queued.args).is_ok_and(|keys| keys.is_empty())
     })
 }
 

@@ -28,8 +28,8 @@ fn await_request(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bo
     if ctx.multi().is_none() {
         return await_keys(ctx, ctx.db, command, args);
     }
-    let queue = commands_of_exec(ctx, command).iter();
-    unit_awaits_snapshot(ctx, queue.map(|it| (it.command, it.args.args())))
+    let queue = commands_of_exec(ctx, command);
+    unit_awaits_snapshot(ctx, queue.map(|it| (it.command, it.args)))
 }
 
 /// Whether `commands`, which run together, must wait for huge values. The snapshot writes all of those values next.

@@ -2,7 +2,7 @@
 //!
 //! Shape: a marker follows the writes of an iteration, and a request for acknowledgements follows the marker. That is a round.
 //! An iteration with only reads has a round without a marker, so reads never touch a disk.
-//! While a round is in flight, the next one gathers the requests of several iterations, as a group commit does.
+//! While a round is in flight, the next one gathers the requests of several iterations for a moment, as a group commit does.
 //! Offsets are those of the propagated changes, not those of the replication stream.
 
 use super::election::BUSY_MAX;
@@ -26,8 +26,10 @@ use std::collections::VecDeque;
 /// An idle primary begins a round this often, so that it notices when it has lost the majority.
 const HEARTBEAT: Micros = Micros::from_secs(1);
 /// A round waits for the confirmation of the previous one, but for no longer than this after that has begun. Each round costs
-/// every replica a wakeup and an fsync.
-const GATHERING_MAX: Micros = Micros::from_millis(2);
+/// every server a wakeup, so a fast network still has one in flight. On a slow one, they overlap.
+const GATHERING_MAX: Micros = Micros(400);
+/// The same if each round also costs every server an fsync.
+const GATHERING_MAX_WITH_FSYNC: Micros = Micros::from_millis(2);
 /// How often the primary checks whether the members must change.
 const MEMBERS_PERIOD: Micros = Micros::from_millis(100);
 /// A member that has sent nothing for this long may be replaced.
@@ -65,6 +67,8 @@ pub(super) struct Term {
     last: Round,
     /// `last` has begun in this iteration, so it confirms the requests of this iteration.
     is_last_fresh: bool,
+    /// The next round may begin at this time even if `last` is not confirmed.
+    gathers_until: Micros,
     wants_round: bool,
     /// The offset after the last marker.
     marker_end: u64,
@@ -95,6 +99,7 @@ impl Term {
             confirmed: None,
             last: Round::default(),
             is_last_fresh: false,
+            gathers_until: now,
             wants_round: false,
             marker_end: 0,
             first_marker_end: None,
@@ -156,7 +161,7 @@ impl Term {
     /// The earliest time for the next round.
     fn next_round(&self) -> Micros {
         if self.last.end > self.confirmed_end() {
-            self.last.began.plus(GATHERING_MAX)
+            self.gathers_until
         } else {
             AT_ONCE
         }
@@ -421,7 +426,14 @@ pub(crate) fn begin_round(server: &mut ServerState) {
         began_ns: (server.clock_ns)(),
         sent: server.now.monotonic,
     };
+    let gathering = if acknowledges_from_disk(server) {
+        GATHERING_MAX_WITH_FSYNC
+    } else {
+        GATHERING_MAX
+    };
+
     if let Some(term) = server.replication.term_mut() {
+        term.gathers_until = round.began.plus(gathering);
         term.pending.push_back(round);
         term.last = round;
         term.is_last_fresh = true;

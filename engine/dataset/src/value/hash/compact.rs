@@ -412,7 +412,7 @@ fn set_shared<'w>(
     let mut names = Vec::new();
 
     let added = each_pair(argv, |field, value| {
-        let [field, value] = [field, value].map(|text| Encoded::new(item_of(text)));
+        let (field, value) = (Encoded::new(item_of(field)), Encoded::new(item_of(value)));
         let mut view = shared_view(entry);
         if !names.is_empty() {
             view.names = Listpack::new(&names);
