@@ -1,4 +1,4 @@
-//! The thread that sends a [`BusyNotice`] when the event loop has not postponed it in time (decision 0065).
+//! The thread that sends a [`BusyNotice`] when the event loop has not postponed it in time (decision 0038).
 //!
 //! Shape: the connections exist only while the notice is due. They never block, so a member that is down or busy itself
 //! does not delay the notices to the others.

@@ -1,4 +1,4 @@
-//! Lets another thread see that the event loop is blocked in a disk call, and not in a slow command (decision 0065).
+//! Lets another thread see that the event loop is blocked in a disk call, and not in a slow command (decision 0038).
 //!
 //! Invariant: while it serves, the event loop accesses files inside [`disk_call`].
 

@@ -3,7 +3,7 @@
 //! Cost: a build waits for the disk, so it runs in a background job. It reads the AOF files that have no checksum of their
 //! own, and the files that it cannot link.
 //!
-//! Invariants (decision 0056):
+//! Invariants (decision 0027):
 //! - A backup links only files that no server writes to again, and copies the others.
 //! - The manifest gets its name last, when everything else is durable. A directory that has a manifest is therefore a
 //!   complete backup, even after a power failure.

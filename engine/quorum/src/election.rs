@@ -1,4 +1,4 @@
-//! How the members of a shard choose their own nominee (decision 0053).
+//! How the members of a shard choose their own nominee (decision 0038).
 //!
 //! Shape: each member publishes its choice, and [`Status::decide`] revises that choice from the statuses of the members
 //! that it is connected to. A member is elected while a majority chooses it. Choices are pre-votes: they change no epoch and

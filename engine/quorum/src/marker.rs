@@ -22,7 +22,7 @@ pub struct Marker {
     /// Further state that the shard agrees on, such as slots that it has handed over. ASCII without
     /// spaces.
     pub state: String,
-    /// The data were at this position, but a repair has changed them since (decision 0066). The server can vote with the
+    /// The data were at this position, but a repair has changed them since (decision 0038). The server can vote with the
     /// position, but the data are no copy of it.
     pub is_diverged: bool,
 }

@@ -2,7 +2,7 @@
 //!
 //! Shape: the bus says which nodes are in the shard, and passes on an operator's request for a failover. The server reports
 //! the outcome as a [`Leadership`]. The elected node claims the shard's slots in a new config epoch, without asking the other
-//! primaries, and the rest of the shard follows that claim (decision 0053).
+//! primaries, and the rest of the shard follows that claim (decision 0038).
 
 use super::ClusterBus;
 use crate::node::Node;

@@ -9,7 +9,7 @@
 //! The *grant* is the permission for the target to take over. Before it, any failure ends the
 //! export. A target that runs Dovetail has a lease, so its grant expires. Valkey uses a
 //! grant whenever it reads it, even after it was frozen. Linearizable shards do not rely on
-//! time at all: they record an *offer* (decision 0040).
+//! time at all: they record an *offer* (decision 0038).
 //! Invariant: after the grant, this node accepts no write to the slots until it is certain that the
 //! target has not taken over, and no longer can. Silence proves neither, so only an operator can
 //! give up on a target.

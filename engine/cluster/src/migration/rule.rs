@@ -2,7 +2,7 @@
 //!
 //! Outside the tests of this package, each rule is a constant `true`.
 
-/// A rule of decision 0021 or 0040.
+/// A rule of decision 0021 or 0038.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     /// The source accepts no write after it has queued the last change.

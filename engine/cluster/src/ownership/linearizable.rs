@@ -1,4 +1,4 @@
-//! Keeps a linearizable shard together: all its nodes follow one primary, which claims all its slots (decision 0040).
+//! Keeps a linearizable shard together: all its nodes follow one primary, which claims all its slots (decision 0038).
 //!
 //! Invariants: 1. a primary becomes a replica only of a node with a newer config epoch, so no nodes follow each other in a
 //! circle; 2. it does so only when it has no slots left, or when that node is elected and so will find the rest in the slot

@@ -1,4 +1,4 @@
-//! Tells the nodes and slots of a linearizable shard from those that only carry its ID (decision 0053).
+//! Tells the nodes and slots of a linearizable shard from those that only carry its ID (decision 0038).
 //!
 //! A shard ID proves nothing. A Redis replica keeps it after CLUSTER RESET SOFT, and can then get other slots. The ID in the
 //! table can also be outdated, because other nodes pass on a claim without the shard of the claimant.

@@ -3,7 +3,7 @@
 //! The handler calls [`run`] before it looks at any key. That ends the handler with [`Waiting`] after each slice, and returns the
 //! result in the last run. The handler then stores it or replies with it, so the command stays atomic.
 //!
-//! Invariants (decision 0058):
+//! Invariants (decision 0027):
 //! - An operation changes nothing before its last slice.
 //! - A result that is stored belongs to the inputs as they are in the last run. So the AOF and the replicas, which get
 //!   the command itself, compute the same result.

@@ -9,10 +9,10 @@
 //!   INFO, and what other nodes announce about themselves, because they repeat it. While another thread writes the
 //!   file, replies to CLUSTER commands wait, and the engine serves all other clients.
 //! - `nodes.conf` is locked, so a second process cannot run as the same node.
-//! - A linearizable shard elects its own primary, and the roles on the bus follow that election (decision 0053). The
+//! - A linearizable shard elects its own primary, and the roles on the bus follow that election (decision 0038). The
 //!   elected node takes only slots that are known to belong to its shard.
 //! - A linearizable shard never serves a slot that its slot record marks as closed, and deletes a slot's keys only if
-//!   the record allows it (decision 0040).
+//!   the record allows it.
 //! - A search, or a time series query by label, either covers every hash slot exactly once or fails. All shards in a
 //!   search use the same index definition (decision 0029).
 //! - A node with `masterauth` sends nothing to an address that it learned from the bus until the node at that address

@@ -4,7 +4,7 @@
 //! file starts the store from one, decides when the next one is due, and lets the store release the last one.
 //! Not here: the contents of the file (`dovetail_dataset::keyspace::cold`).
 //!
-//! Invariants (decision 0042):
+//! Invariants (decision 0027):
 //! - The cold store is durable before the manifest lists the checkpoint.
 //! - The store holds each checkpoint that a start may load, until the whole dataset is in newer files.
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants (decisions 0007, 0016 and 0023):
 //! - Under `appendfsync always`, output waits until all earlier changes are durable, except for reads whose declared
-//!   keys have no unsynced change (`command::unsynced`, decision 0052, which also lists the limits of this guarantee).
+//!   keys have no unsynced change (`command::unsynced`, decision 0068, which also lists the limits of this guarantee).
 //! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
 //!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full,
 //!   so for slow replicas it continues in a file (`transfer_file`).

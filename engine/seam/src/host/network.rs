@@ -37,7 +37,7 @@ pub enum Lookup {
     Unknown(HostError),
 }
 
-/// A request that tells other servers that this one is busy, and not dead (decision 0065).
+/// A request that tells other servers that this one is busy, and not dead (decision 0038).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BusyNotice {
     /// The servers that get it, each with the bytes to send. The replies are dropped. Without any, nothing is sent.

@@ -1,6 +1,6 @@
 //! Notices that a group is a linearizable shard (`replication-mode quorum` or `all`), which Sentinel does not manage.
 //!
-//! Such a shard elects its own primary (decision 0053). The sentinel learns the mode only from INFO, and an operator can
+//! Such a shard elects its own primary (decision 0038). The sentinel learns the mode only from INFO, and an operator can
 //! change it at any time. So the sentinel keeps watching the servers, but changes no roles while the mode lasts.
 
 use super::Group;

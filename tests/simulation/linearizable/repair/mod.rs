@@ -1,4 +1,4 @@
-//! A deposed primary undoes its unconfirmed writes by repairing keys (decision 0066).
+//! A deposed primary undoes its unconfirmed writes by repairing keys (decision 0038).
 
 mod members;
 mod random_tails;

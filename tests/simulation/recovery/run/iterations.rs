@@ -249,7 +249,7 @@ impl RecoveryRun {
                 Some(Data::Text(text)) => crate::recovery::model::bulk(text),
                 _ => b"$-1\r\n".to_vec(),
             };
-            // A read waits only for the changes that it shows (decision 0052).
+            // A read waits only for the changes that it shows (decision 0068).
             let timeline = &run_state.storage.timeline;
             let answer = get(&timeline.head);
             let moment = timeline.true_since(&|state| get(state) == answer);

@@ -1,6 +1,6 @@
 //! Flow control: the primary slows down its writers to the pace of its replicas, and waits for replicas that make progress.
 //!
-//! Shape: while too many bytes are unconfirmed, writes are postponed as in a pause (decision 0065). A round can still take
+//! Shape: while too many bytes are unconfirmed, writes are postponed as in a pause (decision 0038). A round can still take
 //! long, because one value can be huge. So a replica also reports how much it has received.
 
 use crate::client::Throttle;

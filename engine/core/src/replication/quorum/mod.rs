@@ -16,12 +16,12 @@
 //! - A reply shows only confirmed changes. Under a lease, a read waits just for those of its keys (`command::unsynced`).
 //! - No promise, report or acknowledgement is sent while the file lacks something that it depends on.
 //! - Safety does not depend on the election or the cluster bus.
-//! - In a shard that elects its primary (decision 0053), only a member that a majority has chosen begins an epoch.
+//! - In a shard that elects its primary, only a member that a majority has chosen begins an epoch.
 //!   While a healthy member is connected to a healthy majority, the shard serves.
 //! - Only a client with the members' login can vote or send heartbeats (`identity`). A server with `quorum-members`
 //!   sends its password only to a server that has proved that it knows it (decision 0031).
 //! - With `quorum-members`, only a process that has answered at a listed address counts as a voter or a copy (`identity`).
-//! - Load never deposes a primary (decision 0065). A member that is busy for less than 30 seconds stays up, a round
+//! - Load never deposes a primary. A member that is busy for less than 30 seconds stays up, a round
 //!   waits for replicas that make progress, and writers wait while too many bytes are unconfirmed (`flow`).
 //! - A primary without a majority ends the waits and subscriptions of its clients, and sends them away (`dismissal`).
 //!   Connections that use no data stay open.

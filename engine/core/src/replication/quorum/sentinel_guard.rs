@@ -1,4 +1,4 @@
-//! Keeps Sentinel from changing the roles in a linearizable shard, which elects its own primary (decision 0053).
+//! Keeps Sentinel from changing the roles in a linearizable shard, which elects its own primary (decision 0038).
 //!
 //! Dovetail's sentinels read the mode from INFO, and leave such a shard alone. redis-sentinel does not, and it ignores
 //! error replies. So the server refuses its commands, and explains that in its own log.

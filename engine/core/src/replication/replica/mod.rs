@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A replica's offset moves back only over commands that have changed no data, and only to where its primary has left
 //!   the stream (`rewind`). In a linearizable shard, it can also move back over writes, whose keys the replica then
-//!   *repairs* (`quorum::repair`, decision 0066). Until that is done, it keeps its old position and votes, but
+//!   *repairs* (`quorum::repair`, decision 0038). Until that is done, it keeps its old position and votes, but
 //!   acknowledges nothing, serves no data, is not copied from and never leads.
 //! - A replica executes everything it has received before it reconnects, leaves its primary or shuts down
 //!   (`apply::execute_received`).

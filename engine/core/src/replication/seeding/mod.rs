@@ -1,4 +1,4 @@
-//! Seeds a new replica with the files of its primary, so that neither server decodes the cold values (decision 0060).
+//! Seeds a new replica with the files of its primary, so that neither server decodes the cold values (decision 0027).
 //!
 //! Shape: a *seed* is a checkpoint together with the cold store's files. It takes the place of the RDB snapshot in a full
 //! resync, and everything around it stays the same: the offset, the backlog and the end of loading.

@@ -15,7 +15,7 @@
 //! - Spilling and fetching are not changes: no client, AOF or replica learns of them.
 //! - Nothing reads the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
 //! - A large collection, or a long string that commands use in parts, stays hot and moves individual *pages* to the
-//!   store instead (decision 0041). Each type has a `pages.rs` (for strings, `paged.rs`) next to its data structure.
+//!   store instead (decision 0027). Each type has a `pages.rs` (for strings, `paged.rs`) next to its data structure.
 //!   Each command family also has a `pages.rs`, which works out the pages that its commands need.
 //! - A value that has labels or links to other keys is never spilled as a whole, only in pages. Its labels and links
 //!   are therefore always in memory.

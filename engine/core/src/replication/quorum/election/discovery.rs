@@ -3,7 +3,7 @@
 //! Shape: a member describes the shard as a sentinel would, and lists the other members both as replicas and as sentinels.
 //! It names a primary only while it hears from one that serves. Otherwise, an error sends clients on to the next member.
 //! It announces a new primary once, and then keeps reminding its subscribers to ask, because they can miss a message.
-//! Each library has its own idea of these replies, so run `cargo x client-suites failover` after any change (decision 0053).
+//! Each library has its own idea of these replies, so run `cargo x client-suites failover` after any change (decision 0038).
 //! On `quorum-discovery-port`, it also says that it is a sentinel (`client::discovery_port`).
 
 use super::{Election, Peer};

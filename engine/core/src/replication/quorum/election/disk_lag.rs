@@ -1,4 +1,4 @@
-//! Replaces a primary whose disk falls behind those of a majority (decision 0065).
+//! Replaces a primary whose disk falls behind those of a majority (decision 0038).
 //!
 //! Shape: the primary's wait for its disk is compared with that of the others. The time for which it is far behind adds up, and
 //! fades slowly. A disk that keeps stalling is thus noticed even if each call ends. While the primary's event loop runs, it

@@ -1,4 +1,4 @@
-//! Lets a shard elect its own primary (decision 0053).
+//! Lets a shard elect its own primary (decision 0038).
 //!
 //! Shape: this server exchanges heartbeats with every member (`peer`). From their statuses, `dovetail_quorum` decides which
 //! member it wants as the primary. Once a majority agrees, this server becomes the nominee or its replica (`role`), and the

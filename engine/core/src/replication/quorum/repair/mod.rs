@@ -1,4 +1,4 @@
-//! Lets a server that is ahead of its new primary undo its tail key by key, without a full resync (decision 0066).
+//! Lets a server that is ahead of its new primary undo its tail key by key, without a full resync (decision 0038).
 //!
 //! Shape: in the handshake, the server finds the fork: the offset at which its stream and the primary's part. The keys that its
 //! own stream has touched since then have *diverged* (`keys`). It resumes at the fork, and skips the changes of these keys

@@ -1,4 +1,4 @@
-//! Tells a busy member from a dead one (decision 0065).
+//! Tells a busy member from a dead one (decision 0038).
 //!
 //! Shape: a server that cannot answer heartbeats in time has its host send a *notice* instead: `AUTH "busy member" token`.
 //! The token comes from the random names in the heartbeats of the sender and of the receiver, because a stranger can get the
