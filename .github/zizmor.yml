@@ -4,6 +4,7 @@ rules:
       # These actions are not pinned by hash yet: see "Before the first release" in docs/releasing.md. Any other must be.
       policies:
         actions/attest-build-provenance: ref-pin
+        actions/cache: ref-pin
         actions/checkout: ref-pin
         actions/download-artifact: ref-pin
         actions/upload-artifact: ref-pin

@@ -23,9 +23,24 @@ jobs:
           persist-credentials: false
       - name: Install the compiler that rust-toolchain.toml names
         run: rustup toolchain install
-      # Without it, the suites with AddressSanitizer are reported as not run.
+      # The suites with AddressSanitizer need it.
       - name: Install a nightly compiler
         run: rustup toolchain install nightly --profile minimal
       # Redis 8.8 (the oracle of the differential tests), mdBook and the linters come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cargo/registry
+            target/ci
+            target/debug
+            target/nightly
+          key: ci-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
+      - name: Run all suites, as root for those with cgroups, loop devices and network cuts
+        run: sudo env "HOME=$HOME" "PATH=$PATH" DOVETAIL_REQUIRE_ALL=1 .ci/run
+      # A new checkout compiles our own packages again anyway, so the cache keeps only the dependencies.
+      - name: Prepare the cache
+        run: |
+          sudo chown --recursive "$USER" target ~/.cargo ~/.rustup
+          cargo clean --workspace
+          cargo clean --workspace --profile ci

@@ -20,12 +20,12 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      # The five named suites also run in CI, but with fewer seeds and requests. Those that only install or build run as prerequisites.
+      # The five named suites also run in CI, but with fewer seeds and requests.
       - name: List the long suites
         id: list
         shell: bash
         run: |
-          suites=$(cargo x test --list | awk '/with --long/ && !/^(setup-|build-|containers)/ { print $1 }' |
+          suites=$(cargo x test --list | awk '/with --long/ && !/^containers/ { print $1 }' |
             jq --raw-input --null-input --compact-output '[inputs, "cargo-test", "full-depth", "tools", "differential", "fuzz"]')
           echo "suites=$suites" >>"$GITHUB_OUTPUT"
 

@@ -105,6 +105,9 @@ pub(crate) enum Task {
         /// Only compare the files with what would be written
         #[arg(long)]
         check: bool,
+        /// Write only docs/notes.html, for the site
+        #[arg(long, conflicts_with_all = ["results", "check"])]
+        notes_page: bool,
     },
     /// Run the null responder, which parses and answers requests but stores nothing
     #[command(hide = true)]

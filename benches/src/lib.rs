@@ -81,9 +81,15 @@ fn run(task: Task) -> Result<ExitCode> {
         } if names.is_empty() => list::everything(&programs, all)?,
         Task::List { names, .. } => list::parameters(&names)?,
         Task::Docs {
+            root,
+            notes_page: true,
+            ..
+        } => report::docs::write_notes_page(&root)?,
+        Task::Docs {
             results,
             root,
             check,
+            ..
         } => {
             report::docs::publish(&root, &results)?;
             report::docs::run(&root, check)?;

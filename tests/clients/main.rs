@@ -1,5 +1,5 @@
 //! Tests with unmodified clients: redis-py, ioredis, node-redis, redis-cli, redis-benchmark
-//! and a browser.
+//! and an emulated DOM.
 
 #![forbid(unsafe_code)]
 

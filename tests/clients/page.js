@@ -1,4 +1,4 @@
-// Opens the page of metrics-port in a browser without a screen, and reads what a person would see.
+// Opens the page of metrics-port in happy-dom, which runs its script but lays out nothing, and reads the text.
 "use strict";
 
 const net = require("net");

@@ -1,4 +1,4 @@
-//! Test of the page on `metrics-port`, with a browser that has no screen.
+//! Test of the page on `metrics-port`, with an emulation of a browser's DOM.
 
 use anyhow::{Result, ensure};
 use dovetail_tests::process::free_port;

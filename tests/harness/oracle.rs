@@ -48,6 +48,18 @@ pub fn launch_redis88() -> Result<Launch> {
     Ok(Launch::new(&program))
 }
 
+/// A launch of conda-forge's valkey-server 9.1, which every run of CI has.
+///
+/// # Errors
+/// When it is not installed.
+pub fn launch_valkey91() -> Result<Launch> {
+    let program = installed()?.join("valkey91/bin/valkey-server");
+    if !program.is_file() {
+        bail!("Valkey 9.1 is missing: `cargo x setup` installs it");
+    }
+    Ok(Launch::new(&program))
+}
+
 /// A reference server that is newer than Redis 7.0. All but Redis 8.8 are installed only for long runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewerServer {

@@ -21,6 +21,8 @@ one_poller! {
     a_redis_replica_gets_a_snapshot_that_it_can_read_whatever_rdb_format_says,
     #[ignore = "needs Redis 7.0"]
     entries_that_xnack_has_released_can_be_taken_over_on_replicas_of_all_versions,
+    #[ignore = "needs Valkey 9.1"]
+    data_migrates_from_valkey_and_back,
 }
 
 /// Starts a replica of a primary with data, makes all kinds of changes, and compares the datasets.
@@ -127,4 +129,23 @@ fn entries_that_xnack_has_released_can_be_taken_over_on_replicas_of_all_versions
     elder.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     let reply = "*2\r\n$3\r\n1-3\r\n$3\r\n1-1\r\n";
     elder.expect("XCLAIM s g d 100000000 1-3 1-2 1-1 JUSTID", reply)
+}
+
+/// Each server takes over as a replica of the one before it. Only the first has written the dataset.
+fn data_migrates_from_valkey_and_back(setup: &Setup) -> Result<()> {
+    let valkey = quick_replication(dovetail_tests::oracle::launch_valkey91()?);
+    let ours = quick_replication(setup.launch().option("rdb-format", "valkey9"));
+    let mut primary = valkey.start()?;
+    fill(&mut primary.client()?)?;
+
+    for next in [&ours, &valkey] {
+        let successor = next.start()?;
+        replicate_from(&successor, primary.port())?;
+        await_replication(&successor)?;
+        primary.client()?.say("INCR migrations")?;
+        ensure_same_data(&[&primary, &successor])?;
+        successor.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+        primary = successor;
+    }
+    primary.client()?.expect("INCR migrations", ":3\r\n")
 }

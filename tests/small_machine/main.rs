@@ -1,9 +1,9 @@
 //! The small-machine suite: is a container or a disk that is large enough for Redis 8.8 large enough for Dovetail?
 //!
 //! ```text
-//! cargo x test --only small-machine
+//! cargo x test --long --only small-machine
 //! DOVETAIL_CELLS='list save, tmpfs' cargo test --test small-machine     # the cells with `list` and `save`, or with `tmpfs`
-//! cargo x test --only short-small-machine                               # the few cells that CI runs
+//! cargo x test --only small-machine                                     # the few cells that CI runs
 //! ```
 //!
 //! A [`cell`] combines a [`shape`] of data with an operation and its conditions, and the [`plan`] covers every pair of

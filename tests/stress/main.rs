@@ -1,9 +1,9 @@
 //! The stress suite: does a saturated server stay useful while it has a background job and a troubled peer?
 //!
 //! ```text
-//! cargo x test --only stress
+//! cargo x test --long --only stress
 //! DOVETAIL_STRESS='snapshot slow-disk' cargo test --test stress     # the rounds of the plan that have these names
-//! cargo x test --only short-stress                                  # the few rounds that CI runs
+//! cargo x test --only stress                                        # the few rounds that CI runs
 //! ```
 //!
 //! A [`round`] combines a [`load`], a background [`job`] and a [`trouble`], on a release build with more than 512 MB of

@@ -175,7 +175,7 @@ enum Task {
 /// Options of `cargo x test`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TestArgs {
-    /// Use more random seeds, and also run the suites that take long.
+    /// Use more random seeds and the long form of each suite, and also run the suites that take long.
     #[arg(long)]
     long: bool,
     /// Run only these suites, and those that they need.

@@ -1,4 +1,4 @@
-//! Installs Redis 7.0 and Redis 8.8 into folders. It needs no root and ignores the Redis of the machine.
+//! Installs Redis 7.0, Redis 8.8 and Valkey 9.1 into folders. It needs no root and ignores the Redis of the machine.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::peers::check_version;
 use crate::setup::{conda_install, start_afresh};
 use crate::workspace::{output_of, program, version_of};
 
@@ -15,6 +16,9 @@ const SERIES: &str = "7.0.";
 
 /// The release whose replies are the expected ones. The list of known differences is valid for this one only.
 const ORACLE: &str = "8.8.0";
+
+/// The release of Valkey from and to which CI migrates.
+const VALKEY: &str = "9.1.0";
 
 /// The programs of Redis that the tests run.
 const PROGRAMS: [&str; 5] = [
@@ -57,6 +61,16 @@ pub(crate) fn install_oracle(folder: &Path) -> Result<()> {
     }
     println!("redis-server {}", version_in(folder, ORACLE)?);
     Ok(())
+}
+
+/// Installs Valkey from conda-forge, unless `folder` already has it.
+pub(crate) fn install_valkey(folder: &Path) -> Result<()> {
+    let check = || check_version(&folder.join("bin/valkey-server"), "Valkey", VALKEY);
+    check().or_else(|_| {
+        conda_install(folder, &format!("valkey-server={VALKEY}"))
+            .context("it needs `micromamba`")?;
+        check()
+    })
 }
 
 /// The version of the server in `folder`. It is an error unless it begins with `series`.

@@ -1,4 +1,4 @@
-//! Installs the programs that the tests use: Redis 7.0 and 8.8, Apache Kafka, redis-py, and packages for Node, all
+//! Installs the programs that the tests use: Redis 7.0 and 8.8, Valkey 9.1, Apache Kafka, redis-py, and packages for Node, all
 //! into the target folder. NATS, Java and Maven come from the system's packages.
 //!
 //! If one cannot be installed, the run fails: without it, the tests would prove less.
@@ -16,8 +16,8 @@ use crate::{kafka, redis};
 
 const REDIS_PY: &str = "8.1.0";
 
-/// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and a headless
-/// browser.
+/// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and an
+/// emulation of a browser's DOM.
 const NODE: &[(&str, &str)] = &[
     ("ioredis", "5.8.2"),
     ("redis", "6.4.0"),
@@ -36,6 +36,7 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     redis::install(&folder.join("redis")).context("Redis 7.0, for files and replication")?;
     redis::install_oracle(&folder.join("redis88"))
         .context("Redis 8.8, which the tests compare with")?;
+    redis::install_valkey(&folder.join("valkey91")).context("Valkey 9.1, for a migration")?;
     kafka::install_broker(&folder.join("kafka"))
         .context("Apache Kafka, for the replication log")?;
     require("nats-server", "nats-server").context("NATS, for the replication log")?;

@@ -26,7 +26,7 @@ pub(crate) enum Program {
     Miri,
 }
 
-/// One row of the table: a suite.
+/// One row of the table: a suite. If two rows have the same name, `--long` selects the long one instead of the other.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Suite {
     /// The name of the suite on the command line.
@@ -35,6 +35,8 @@ pub(crate) struct Suite {
     pub(crate) question: &'static str,
     /// Whether it runs only with `--long`, or when the command line names it.
     pub(crate) is_long: bool,
+    /// Whether it only installs or builds something for other suites, so that `--list` leaves it out.
+    pub(crate) is_hidden: bool,
     /// Whether its tests run at the depth `quick`, also with `--long`: its build is not optimized, or it repeats other suites.
     pub(crate) is_quick: bool,
     /// Whether it mostly waits for downloads, servers and clients. Such suites run beside those that compute.
@@ -57,6 +59,7 @@ const fn suite(name: &'static str, question: &'static str, lines: &'static [Line
         name,
         question,
         is_long: false,
+        is_hidden: false,
         is_quick: false,
         waits: false,
         needs: &[],
@@ -75,6 +78,17 @@ impl Suite {
     const fn long(mut self) -> Self {
         self.is_long = true;
         self
+    }
+
+    const fn hidden(mut self) -> Self {
+        self.is_hidden = true;
+        self
+    }
+
+    /// Whether there is both a short and a long row with this name.
+    pub(crate) fn has_two_forms(&self) -> bool {
+        let mut all = SUITES.iter();
+        all.any(|other| other.name == self.name && other.is_long != self.is_long)
     }
 
     const fn quick(mut self) -> Self {
@@ -247,6 +261,14 @@ const SMALL_MACHINE: &str =
 const POWER_CUT: &str =
     "after a power failure, does a server start by itself, with every write that it had confirmed?";
 
+/// The question of the suites that run a broker.
+const REPLICATION_LOG: &str =
+    "do followers get every change through the log, while servers and brokers fail?";
+
+/// The question of the suites that saturate a server.
+const STRESS: &str =
+    "does a saturated server stay useful, with a background job and a slow peer or disk?";
+
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
 
@@ -257,6 +279,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "are the programs installed that the tests use?",
         one!(Xtask, "setup"),
     )
+    .hidden()
     .waits(),
     suite(
         "build",
@@ -272,7 +295,8 @@ pub(crate) const SUITES: &[Suite] = &[
                 concat!("build ", optimized!(), " ", tools!(), " --bin dovetail-simulator"),
             ),
         ],
-    ),
+    )
+    .hidden(),
     suite(
         "cargo-test",
         "does plain `cargo test` pass?",
@@ -411,6 +435,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "are the programs installed that use Redis?",
         one!(Xtask, "setup --programs"),
     )
+    .hidden()
     .long()
     .waits(),
     suite(
@@ -418,12 +443,14 @@ pub(crate) const SUITES: &[Suite] = &[
         "are Kafka's tools, Flink and Pathway installed?",
         one!(Xtask, "setup --kafka"),
     )
+    .hidden()
     .long(),
     suite(
         "setup-peers",
         "are the newer servers installed that long runs use?",
         one!(Xtask, "peers"),
     )
+    .hidden()
     .long(),
     // The three skipped pollers run the same code as others with threads. `conformance-asan` tests them.
     suite(
@@ -455,7 +482,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations"))
         .needs(SERVERS)
         .waits(),
-    suite("many-operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations -- --ignored"))
+    suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations -- --ignored"))
         .needs(SERVERS)
         .long(),
     target!("clients", "do the client libraries work with it?"),
@@ -476,25 +503,29 @@ pub(crate) const SUITES: &[Suite] = &[
     ),
     target!("fuzz", "can bytes from outside break it?"),
     suite(
-        "log-on-brokers",
-        "do followers get every change through NATS and Kafka, while servers and brokers fail?",
-        one!(Cargo, test_optimized!(), "--test replication-log -- failures:: --skip random_failures::"),
+        "replication-log",
+        REPLICATION_LOG,
+        one!(
+            Cargo,
+            test_optimized!(),
+            "--test replication-log -- failures:: recovery::a_backup_is_restored_after_the_log_was_deleted --skip random_failures::"
+        ),
     )
     .needs(SERVERS)
     .waits(),
     suite(
-        "short-stress",
-        "does a saturated server keep its clients and its keys, and recover?",
+        "stress",
+        STRESS,
         one!(Cargo, test_optimized!(), "--test stress -- --ignored"),
     ),
     suite(
-        "short-small-machine",
+        "small-machine",
         SMALL_MACHINE,
         one!(CargoWithCgroups, test_optimized!(), "--test small-machine -- --ignored"),
     )
     .needs(SERVERS),
     suite(
-        "short-power-cut",
+        "power-cut",
         POWER_CUT,
         one!(CargoWithFuse, "run --package dovetail-power-cut -- --short"),
     )
@@ -523,7 +554,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "replication-log",
-        "do followers get every change through the log, whatever happens to it?",
+        REPLICATION_LOG,
         one!(Cargo, test_optimized!(), "--test replication-log -- --skip on_kafka --skip on_own_kafka"),
     )
     .needs(&["build", "setup", "setup-programs"])
@@ -614,6 +645,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "--package dovetail-server --features redb,zstd --target-dir target/libraries"
         ),
     )
+    .hidden()
     .long(),
     // Its target folder has the same reason.
     suite(
@@ -653,7 +685,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite("spilled-simulation", SPILLED, targets!("simulation"))
         .tiered("memory")
         .long(),
-    all_spilled("spilled-log", "log").needs(SERVERS),
+    all_spilled("spilled", "log").needs(SERVERS),
     all_spilled("spilled-redb", "redb").needs(&["build", "setup", "build-libraries"]),
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])
@@ -771,7 +803,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // It needs two cores to saturate the server, so it comes last.
     suite(
         "stress",
-        "does a saturated server stay useful, with a background job and a slow peer or disk?",
+        STRESS,
         &[
             (Program::Cargo, "build --release"),
             (Program::Cargo, "test --test stress"),
@@ -780,7 +812,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .long(),
 ];
 
-/// Finds a suite by its name.
+/// Finds a suite by its name, in its short form if it has two.
 pub(crate) fn find(name: &str) -> Option<&'static Suite> {
     SUITES.iter().find(|suite| suite.name == name)
 }
@@ -817,11 +849,11 @@ mod tests {
     }
 
     #[test]
-    fn names_are_unique() {
+    fn each_form_of_a_suite_has_one_row() {
         for suite in SUITES {
             let same = SUITES
                 .iter()
-                .filter(|other| other.name == suite.name)
+                .filter(|other| (other.name, other.is_long) == (suite.name, suite.is_long))
                 .count();
             assert_eq!(same, 1, "{}", suite.name);
         }

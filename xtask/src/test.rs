@@ -110,26 +110,44 @@ impl Progress {
 }
 
 fn list() {
-    for suite in SUITES {
-        let long = if suite.is_long { " (with --long)" } else { "" };
+    for suite in listed() {
+        let long = if suite.has_two_forms() {
+            " (more with --long)"
+        } else if suite.is_long {
+            " (only with --long, or by name)"
+        } else {
+            ""
+        };
         println!("{:<21}{}{long}", suite.name, suite.question);
     }
+}
+
+/// The suites that a contributor chooses from, each once.
+fn listed() -> impl Iterator<Item = &'static Suite> {
+    let is_second_form = |suite: &Suite| suite.is_long && suite.has_two_forms();
+    SUITES
+        .iter()
+        .filter(move |suite| !suite.is_hidden && !is_second_form(suite))
 }
 
 /// The suites to run, in the order of the table.
 fn chosen(args: &TestArgs) -> Result<Vec<&'static Suite>> {
     for name in args.only.iter().chain(&args.skip) {
         if find(name).is_none() {
-            let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
+            let names: Vec<&str> = listed().map(|suite| suite.name).collect();
             bail!(
                 "no suite is called `{name}`; there are: {}",
                 names.join(", ")
             );
         }
     }
+    let forms = || {
+        let all = SUITES.iter();
+        all.filter(|suite| !suite.has_two_forms() || suite.is_long == args.long)
+    };
     let is_named = |suite: &Suite| args.only.iter().any(|name| name == suite.name);
     let is_needed = |suite: &Suite| {
-        let named = SUITES.iter().filter(|other| is_named(other));
+        let named = forms().filter(|other| is_named(other));
         named
             .flat_map(|other| other.needs)
             .any(|need| *need == suite.name)
@@ -141,7 +159,7 @@ fn chosen(args: &TestArgs) -> Result<Vec<&'static Suite>> {
             is_named(suite) || is_needed(suite)
         }
     };
-    let chosen: Vec<&Suite> = SUITES.iter().filter(belongs).collect();
+    let chosen: Vec<&Suite> = forms().filter(belongs).collect();
     for suite in &chosen {
         if let Some(need) = args
             .skip
@@ -585,7 +603,16 @@ mod tests {
     fn long_suites_run_only_when_asked_for() {
         assert!(!names(&[], false).contains(&"memory-miri"));
         assert!(names(&["memory-miri"], false).contains(&"memory-miri"));
-        assert_eq!(names(&[], true).len(), SUITES.len());
+        let long = names(&[], true);
+        assert!(SUITES.iter().all(|suite| long.contains(&suite.name)));
+    }
+
+    #[test]
+    fn long_selects_the_long_form_of_a_suite_with_what_that_needs() {
+        let short = ["setup", "build", "replication-log"];
+        assert_eq!(names(&["replication-log"], false), short);
+        let long = ["setup", "build", "setup-programs", "replication-log"];
+        assert_eq!(names(&["replication-log"], true), long);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::setup::start_afresh;
 use crate::tool::Tool;
-use crate::workspace::{Workspace, output_of, program};
+use crate::workspace::{Workspace, cargo, output_of, program};
 use site::Site;
 
 const MDBOOK: Tool = Tool {
@@ -36,6 +36,9 @@ pub(crate) struct BookArgs {
 }
 
 pub(crate) fn run(workspace: &Workspace, args: BookArgs) -> Result<()> {
+    let mut notes = cargo();
+    notes.args("run --quiet --package dovetail-bench -- docs --notes-page".split(' '));
+    output_of(notes.current_dir(&workspace.root))?;
     let site = Site::collect(&workspace.root)?;
 
     let folder = workspace.target.join("book");

@@ -18,6 +18,9 @@ const SUMMARY: &str = "docs/SUMMARY.md";
 const LINK: &str =
     r##"(?<start>\]\(|\b(?:href|src|srcset)=")(?<path>[^)"#\s]+)(?<anchor>#[^)"\s]*)?"##;
 
+/// A comment whose text only the site shows, such as a link to a page that is not in the repository.
+const SITE_ONLY: &str = "<!-- site: (.*?) -->";
+
 /// How a file of the repository appears in the site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -156,7 +159,10 @@ impl Site {
         let path = self.root.join(&entry.path);
         let text = match entry.kind {
             Kind::Asset => return Ok(fs::read(path)?),
-            Kind::Markdown | Kind::Html => self.rewrite_links(entry, &fs::read_to_string(path)?),
+            Kind::Markdown | Kind::Html => {
+                let text = fs::read_to_string(path)?;
+                self.rewrite_links(entry, &Regex::new(SITE_ONLY)?.replace_all(&text, "$1"))
+            }
             Kind::Source => source_page(&entry.path, &fs::read_to_string(path)?),
             Kind::Folder => self.rewrite_links(entry, &folder_page(&self.root, &entry.path)?),
         };
@@ -266,7 +272,7 @@ mod tests {
 
     #[test]
     fn links_lead_to_the_places_of_their_targets() {
-        let notes = "[a](../README.md#top) [b](notes.html) [c](https://example.org) [d](gone.md)";
+        let notes = "[a](../README.md#top) <!-- site: [b](notes.html) --> [c](https://example.org) [d](gone.md)";
         let site = site_of(&[
             ("docs/SUMMARY.md", "- [Notes](notes.md)\n"),
             ("docs/notes.md", notes),

@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, Result};
 
+use super::conditions_of;
 use super::published::Published;
-use super::{date_and_machine, versions};
 use crate::benchmarks::expiry::STALL;
 use crate::benchmarks::{real_work, requests};
 use crate::measure::is_noise;
@@ -32,6 +32,8 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "Script that edits 1 KB of JSON with `cjson` (CPU time, &micro;s)", section: "real-work", selector: "workload=lua-json pipeline=1", metric: real_work::CPU },
     Highlight { title: "Rate limiter in Lua (CPU time, &micro;s)", section: "real-work", selector: "workload=limit-lua pipeline=1", metric: real_work::CPU },
     Highlight { title: "Cache request, JSON of up to 4 KB (CPU time, &micro;s)", section: "real-work", selector: "workload=cache pipeline=1", metric: real_work::CPU },
+    Highlight { title: "Transaction of five writes, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=transaction pipeline=16", metric: real_work::CPU },
+    Highlight { title: "One of 10,000 sorted sets, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=feeds pipeline=16", metric: real_work::CPU },
     Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash", metric: real_work::MEMORY },
     Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: requests::CPU },
     Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: requests::CPU },
@@ -85,12 +87,9 @@ pub(super) fn table(report: &[Published]) -> Result<String> {
     Ok(table.markdown())
 }
 
-/// The dates, machines and servers of the rows: one sentence for each combination.
+/// The dates, machines, servers and commits of the rows: one line for each combination.
 pub(super) fn conditions(report: &[Published]) -> String {
-    let sentences = shown(report).map(|(_, Published(record))| {
-        format!("{}; {}.\n", date_and_machine(record), versions(record))
-    });
-    distinct(sentences).concat()
+    distinct(shown(report).map(|(_, published)| conditions_of(published))).concat()
 }
 
 /// The highlights whose sections have been published.

@@ -58,6 +58,12 @@ fn split(run: &Record) -> Result<Vec<Record>> {
         "results of an unoptimized build cannot be published: build with --release"
     );
 
+    let commit = run.machine.commit.as_deref();
+    ensure!(
+        commit.is_some_and(|commit| !commit.ends_with("-dirty")),
+        "nobody could repeat these results, because no commit has their code: commit your changes, build, and measure again"
+    );
+
     let known = report_sections()?;
     let mut records = Vec::new();
     for section in &run.sections {
@@ -133,6 +139,15 @@ mod tests {
         let mut run = run(&[("memory", 5)]);
         run.machine.is_unoptimized = true;
         assert!(split(&run).unwrap_err().to_string().contains("unoptimized"));
+    }
+
+    #[test]
+    fn run_of_a_modified_or_unknown_checkout_is_refused() {
+        for commit in [Some("abc-dirty"), None] {
+            let mut run = run(&[("memory", 5)]);
+            run.machine.commit = commit.map(str::to_owned);
+            assert!(split(&run).unwrap_err().to_string().contains("no commit"));
+        }
     }
 
     #[test]
