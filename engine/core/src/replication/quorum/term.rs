@@ -26,10 +26,13 @@ use std::collections::VecDeque;
 /// An idle primary begins a round this often, so that it notices when it has lost the majority.
 const HEARTBEAT: Micros = Micros::from_secs(1);
 /// A round waits for the confirmation of the previous one, but for no longer than this after that has begun. Each round costs
-/// every server a wakeup, so a fast network still has one in flight. On a slow one, they overlap.
-const GATHERING_MAX: Micros = Micros(400);
-/// The same if each round also costs every server an fsync.
-const GATHERING_MAX_WITH_FSYNC: Micros = Micros::from_millis(2);
+/// every server a wakeup, and perhaps an fsync.
+const GATHERING_MAX: Micros = Micros::from_millis(2);
+/// The same if the time of a round is that of the network, and not of busy servers or disks. Waiting for the previous round
+/// would then add half a round trip to each request, and save little.
+const GATHERING_MAX_IF_DISTANT: Micros = Micros(400);
+/// How long the fastest round is remembered. The replicas may have moved.
+const FASTEST_AGE_MAX: Micros = Micros::from_secs(10);
 /// How often the primary checks whether the members must change.
 const MEMBERS_PERIOD: Micros = Micros::from_millis(100);
 /// A member that has sent nothing for this long may be replaced.
@@ -55,6 +58,13 @@ struct Round {
     sent: Micros,
 }
 
+/// The round that a majority has confirmed fastest.
+#[derive(Clone, Copy, Debug)]
+struct FastestRound {
+    took: Micros,
+    confirmed_at: Micros,
+}
+
 /// The state of the primary of an epoch.
 #[derive(Debug)]
 pub(super) struct Term {
@@ -63,6 +73,9 @@ pub(super) struct Term {
     pending: VecDeque<Round>,
     /// The last round that a majority has confirmed.
     confirmed: Option<Round>,
+    fastest: Option<FastestRound>,
+    /// Even the fastest round has taken long, and `confirmed` hardly longer: the replicas are far away, but not busy.
+    is_network_bound: bool,
     /// The last round that has begun.
     last: Round,
     /// `last` has begun in this iteration, so it confirms the requests of this iteration.
@@ -97,6 +110,8 @@ impl Term {
             lease_ms: config.replication.quorum_lease_ms,
             pending: VecDeque::new(),
             confirmed: None,
+            fastest: None,
+            is_network_bound: false,
             last: Round::default(),
             is_last_fresh: false,
             gathers_until: now,
@@ -156,6 +171,33 @@ impl Term {
 
     fn lacks_marker(&self, propagation: &Propagation) -> bool {
         self.wants_full_marker || propagation.last_record_end() > self.marker_end
+    }
+
+    fn note_confirmed(&mut self, round: Round, now: Micros) {
+        self.confirmed = Some(round);
+
+        let took = now.minus(round.began);
+        let is_record = |fastest: &FastestRound| {
+            fastest.took < took && now.minus(fastest.confirmed_at) <= FASTEST_AGE_MAX
+        };
+        let fastest = self.fastest.filter(is_record).unwrap_or(FastestRound {
+            took,
+            confirmed_at: now,
+        });
+        self.fastest = Some(fastest);
+
+        let queued = took.minus(fastest.took);
+        self.is_network_bound =
+            fastest.took > GATHERING_MAX_IF_DISTANT && queued < GATHERING_MAX_IF_DISTANT;
+    }
+
+    /// How long a round that begins now makes the next one wait at most.
+    const fn gathering_max(&self, needs_fsync: bool) -> Micros {
+        if self.is_network_bound && !needs_fsync {
+            GATHERING_MAX_IF_DISTANT
+        } else {
+            GATHERING_MAX
+        }
     }
 
     /// The earliest time for the next round.
@@ -426,14 +468,10 @@ pub(crate) fn begin_round(server: &mut ServerState) {
         began_ns: (server.clock_ns)(),
         sent: server.now.monotonic,
     };
-    let gathering = if acknowledges_from_disk(server) {
-        GATHERING_MAX_WITH_FSYNC
-    } else {
-        GATHERING_MAX
-    };
+    let needs_fsync = acknowledges_from_disk(server);
 
     if let Some(term) = server.replication.term_mut() {
-        term.gathers_until = round.began.plus(gathering);
+        term.gathers_until = round.began.plus(term.gathering_max(needs_fsync));
         term.pending.push_back(round);
         term.last = round;
         term.is_last_fresh = true;
@@ -482,7 +520,9 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
 
     let are_founders = marker.members.are_founders();
     if let Some(term) = server.replication.term_mut() {
-        term.confirmed = confirmed.or(term.confirmed);
+        if let Some(round) = confirmed {
+            term.note_confirmed(round, server.now.monotonic);
+        }
         term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
     check_overdue_rounds(server, stored);
@@ -692,5 +732,35 @@ fn check_members(server: &mut ServerState) {
         marker.members = members;
         term.members_end = None;
         term.wants_full_marker = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_overlap_only_if_they_wait_for_nothing_but_a_slow_network() {
+        let mut term = Term::new(Micros(0), &Config::default());
+        let mut confirm = |began: Micros, took: u64| {
+            let round = Round {
+                began,
+                ..Round::default()
+            };
+            term.note_confirmed(round, began.plus(Micros(took)));
+            [false, true].map(|needs_fsync| term.gathering_max(needs_fsync))
+        };
+        let (shared, overlapping) = (
+            [GATHERING_MAX; 2],
+            [GATHERING_MAX_IF_DISTANT, GATHERING_MAX],
+        );
+
+        assert_eq!(confirm(Micros::from_secs(1), 2000), overlapping);
+        assert_eq!(confirm(Micros::from_secs(1), 3000), shared);
+        assert_eq!(confirm(Micros::from_secs(1), 2200), overlapping);
+        assert_eq!(confirm(Micros::from_secs(2), 100), shared);
+        // Load makes rounds slow too, but hardly all of them for ten seconds.
+        assert_eq!(confirm(Micros::from_secs(3), 2000), shared);
+        assert_eq!(confirm(Micros::from_secs(13), 2000), overlapping);
     }
 }
