@@ -30,8 +30,8 @@ fn run(params: &str) -> Result<String, String> {
 #[test]
 fn every_workload_gets_the_right_replies_with_and_without_a_pipeline() {
     let record = run("items=2k").unwrap();
-    assert_eq!(record.matches(CPU).count(), 2 * 15);
-    assert_eq!(record.matches(MEMORY).count(), 9);
+    assert_eq!(record.matches(CPU).count(), 2 * 17);
+    assert_eq!(record.matches(MEMORY).count(), 11);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
+use dovetail_testkit::process::ReservedPort;
 use dovetail_testkit::{Address, Client, Value, until};
 use tempfile::TempDir;
 
@@ -382,6 +383,8 @@ fn write_is_in_the_file_of_the_link_when_its_reply_arrives() {
 
 #[test]
 fn waiting_for_a_link_is_refused_where_it_cannot_work() {
+    let ports = [(); 2].map(|()| ReservedPort::new().unwrap());
+    let [port, bus_port] = ports.each_ref().map(ReservedPort::number);
     for (options, reason) in [
         ("", "directive replication-link"),
         (
@@ -393,7 +396,8 @@ fn waiting_for_a_link_is_refused_where_it_cannot_work() {
             "quorum-members",
         ),
     ] {
-        let options = format!("--replication-mode link {options}");
+        let options =
+            format!("--replication-mode link --port {port} --cluster-port {bus_port} {options}");
         let why = refusal(&folder("no-waiting"), options.trim_end());
         assert!(why.contains(reason), "{why}");
     }

@@ -146,7 +146,7 @@ struct TaskResults;
 
 fn finish_task(task: u32, data: &mut Data, batch: &mut Batch) {
     let (job, result) = (format!("job:{task}"), format!("result:{task}"));
-    let (ended_at, value) = (1_790_000_000 + data.next_serial(), data.token(80));
+    let (ended_at, value) = (1_790_000_000 + data.next_serial(), data.text(80));
     batch.push_transaction(|batch| {
         let status = command!["HSET", job, "status", "finished", "ended_at", ended_at];
         batch.push(status, Reply::Integer(0));
