@@ -116,7 +116,7 @@ enum Stage {
     /// It was made a primary, and first copies the data of a replica that is ahead.
     Copying,
     /// It is the primary of an epoch.
-    Leading(Term),
+    Leading(Box<Term>),
 }
 
 /// The lease that this server grants to its primary with each acknowledgement.

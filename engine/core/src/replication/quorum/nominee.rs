@@ -240,10 +240,8 @@ fn carry_out(server: &mut ServerState, action: CampaignAction) {
         _ => return,
     };
 
-    quorum.enter(Stage::Leading(Term::new(
-        server.now.monotonic,
-        &server.config,
-    )));
+    let term = Term::new(server.now.monotonic, &server.config);
+    quorum.enter(Stage::Leading(Box::new(term)));
     if let Some(leading) = replication.role.leading_mut() {
         leading.end_restart_check();
         leading.is_complete = true;
