@@ -4,6 +4,7 @@
 //! tree, or one file, and returns findings. Every rule has a test with a text that breaks it.
 
 mod log_events;
+mod results;
 mod text;
 
 use std::fs;
@@ -87,7 +88,10 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     read_folder(&workspace.root, "", &mut files)?;
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let tree = Tree { files };
-    let findings = check(&tree);
+    let mut findings = check(&tree);
+    if let Some(history) = results::history(&workspace.root) {
+        findings.extend(results::check(&tree, &history));
+    }
     let files = tree.files.len();
     for finding in &findings {
         println!("{}", finding.text());
