@@ -482,7 +482,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations"))
         .needs(SERVERS)
         .waits(),
-    suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations -- --ignored"))
+    suite("operations", OPERATIONS, one!(Cargo, test_optimized!(), "--test operations -- --include-ignored"))
         .needs(SERVERS)
         .long(),
     target!("clients", "do the client libraries work with it?"),

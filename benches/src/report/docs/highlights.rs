@@ -120,10 +120,7 @@ fn exact_scores(comparison: &Comparison, line: &Line) -> Option<Vec<Option<Score
     let mut scores = Vec::new();
     for (_, column) in COLUMNS {
         let is_shown = |score: &&Score| match (column, &score.kind) {
-            // The memory of a key does not depend on the poller, so it is measured with only one.
-            (Column::Dovetail(poller), Kind::Dovetail(own)) => {
-                own == poller || comparison.label == RSS
-            }
+            (Column::Dovetail(poller), Kind::Dovetail(own)) => own == poller,
             (Column::Peer(prefix), Kind::Peer) => score.system.starts_with(prefix),
             _ => false,
         };
