@@ -229,7 +229,7 @@ mod built_in {
 
     crate::compressor!(lz4: row("lz4"));
 
-    /// The suite `zstd` of `cargo x test` runs this with the cargo feature.
+    /// The suite `optional-libraries` of `cargo x test` runs this with the cargo feature.
     #[test]
     fn zstd_keeps_the_contract_or_names_its_cargo_feature() {
         let zstd = row("zstd");

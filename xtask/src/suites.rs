@@ -375,23 +375,23 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
         ],
     ),
-    // The tests in `memory_order` leak on purpose: only a process that ends afterwards uses `drain`.
     suite(
-        "memory-asan",
-        "is the unsafe code sound under AddressSanitizer?",
+        "asan",
+        "is the unsafe code for memory, Lua's C API and system calls sound under AddressSanitizer?",
         &[
             (Program::Sanitizer, sanitized_memory!("--skip memory_order::")),
+            // These tests leak on purpose: only a process that ends afterwards uses `drain`.
             (Program::LeakySanitizer, sanitized_memory!("memory_order::")),
+            // Scripts run on a stack of their own, which the sanitizer has to be told about.
+            (
+                Program::Sanitizer,
+                concat!(
+                    "test --package dovetail-lua --package dovetail-backends --features corosensei/sanitizer ",
+                    sanitized!(),
+                    " -- --include-ignored"
+                ),
+            ),
         ],
-    ),
-    // Scripts run on a stack of their own, which the sanitizer has to be told about.
-    suite(
-        "ffi-asan",
-        "is the unsafe code around Lua's C API and around system calls sound under AddressSanitizer?",
-        one!(
-            Sanitizer,
-            "test --package dovetail-lua --package dovetail-backends --features corosensei/sanitizer", sanitized!(), "-- --include-ignored"
-        ),
     ),
     // The skipped tests make no system calls, and are slow with a sanitizer.
     suite(
@@ -413,12 +413,6 @@ pub(crate) const SUITES: &[Suite] = &[
             "miri test --package dovetail-memory --lib -- --include-ignored",
             "--skip the_number_of_templates_is_limited_and_unused_ones_are_freed"
         ),
-    )
-    .long(),
-    suite(
-        "simulator-redis",
-        "does redis-rs run on the simulator's connections?",
-        one!(Cargo, "test --package dovetail-simulator --features redis --doc"),
     )
     .long(),
     suite(
@@ -577,8 +571,8 @@ pub(crate) const SUITES: &[Suite] = &[
     // redb takes half a minute to build. The suite `tools` checks the code that all such stores share, through the
     // example in benches/plugins.
     suite(
-        "cold-libraries",
-        "does the store in redb keep the contract of its seam?",
+        "optional-libraries",
+        "do the Cargo features for redb, Zstandard, hnsw_rs, USearch and redis-rs work?",
         &[
             (
                 Program::Cargo,
@@ -588,13 +582,6 @@ pub(crate) const SUITES: &[Suite] = &[
                 Program::Cargo,
                 "test --profile ci --package dovetail-embedded-stores --all-features",
             ),
-        ],
-    )
-    .long(),
-    suite(
-        "zstd",
-        "does compression work with Zstandard, in memory and for cold values?",
-        &[
             (
                 Program::Cargo,
                 "clippy --package dovetail-backends --no-default-features --features zstd --all-targets -- -D warnings",
@@ -607,6 +594,11 @@ pub(crate) const SUITES: &[Suite] = &[
                 Program::Cargo,
                 "test --profile ci --package dovetail-conformance --features dovetail-backends/zstd --lib compressors",
             ),
+            (
+                Program::Cargo,
+                "test --profile ci --package dovetail-bench --lib --features index-libraries indexes",
+            ),
+            (Program::Cargo, "test --package dovetail-simulator --features redis --doc"),
         ],
     )
     .long(),
@@ -622,15 +614,6 @@ pub(crate) const SUITES: &[Suite] = &[
         one!(
             Cargo,
             "test --profile ci --package dovetail-bench --test accounting -- --test-threads=1 --nocapture"
-        ),
-    )
-    .long(),
-    suite(
-        "index-libraries",
-        "does the lab measure the indexes of hnsw_rs and USearch?",
-        one!(
-            Cargo,
-            "test --profile ci --package dovetail-bench --lib --features index-libraries indexes"
         ),
     )
     .long(),

@@ -658,9 +658,9 @@ mod tests {
 
     #[test]
     fn a_suite_that_was_not_run_is_neither_passed_nor_failed() {
-        let suites = [find("fmt").unwrap(), find("memory-asan").unwrap()];
+        let suites = [find("fmt").unwrap(), find("asan").unwrap()];
         let not_run = Outcome::NotRun("no nightly toolchain".to_string());
-        let ended = [("fmt", Outcome::Passed), ("memory-asan", not_run)].into();
+        let ended = [("fmt", Outcome::Passed), ("asan", not_run)].into();
         let no_logs = std::path::Path::new("");
         assert!(summary(&suites, &ended, no_logs).is_ok());
         let failed = Outcome::Failed(String::new());

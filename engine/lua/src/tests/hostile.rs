@@ -1,4 +1,4 @@
-//! Scripts that try to crash the bindings, or to escape their limits. The suite `ffi-asan` runs them with a sanitizer.
+//! Scripts that try to crash the bindings, or to escape their limits. The suite `asan` runs them with a sanitizer.
 
 use super::sharing::run_script;
 use super::*;
