@@ -255,11 +255,10 @@ fn start_members(
         ];
         testbed.start_on(&system.with_options(own), directory, core, port.number())
     };
-    // The member with the lowest priority is elected.
+    // The others become candidates only later. Otherwise one could win because it has reached all members first.
     let primary = start(&places[0], "1", files, testbed.pinning.server)?;
     let others = places[1..].iter();
-    let others =
-        others.map(|place| start(place, "100", testbed.scratch()?, testbed.pinning.client));
+    let others = others.map(|place| start(place, "0", testbed.scratch()?, testbed.pinning.client));
     let group = Group {
         primary,
         replicas: others.collect::<Result<_>>()?,
@@ -268,6 +267,7 @@ fn start_members(
     group.await_writes()?;
     // Only members with a vote can replace the primary.
     for member in &group.replicas {
+        member.client()?.configure("replica-priority", "100")?;
         wait_until(TIMEOUT, "a member has no vote", || {
             Ok(member
                 .client()?
