@@ -15,6 +15,7 @@ use std::error::Error as _;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
+use std::sync::LazyLock;
 
 /// The most memory that a store may use for buffers.
 const BUFFERS_MAX: usize = 32 * MB;
@@ -133,9 +134,13 @@ pub fn short_values_stay_near_the_limit_too(backend: ColdStoreEntry) {
 
 pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
     // These bytes are in no other value, and reach the file as they are even if the store compresses.
-    let marked = vec![0; 3 * KB].leak();
-    Rng::new(3).fill(marked);
-    let marked = &*marked;
+    static MARKED: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut bytes = vec![0; 3 * KB];
+        Rng::new(3).fill(&mut bytes);
+        bytes
+    });
+
+    let marked = MARKED.as_slice();
     let pieces: BTreeSet<&[u8]> = marked.windows(32).collect();
     let mut fixture = Fixture::new(backend);
     fixture.fill(20, KB);

@@ -5,6 +5,7 @@ use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{ColdStoreEntry, Handle, Refusal, Scanned, Scanner, VALUE_BYTES_MAX};
 use dovetail_tests::setup::{by_depth, is_long};
+use std::sync::OnceLock;
 
 pub fn a_new_store_is_empty_and_has_nothing_to_do(backend: ColdStoreEntry) {
     let mut fixture = Fixture::new(backend);
@@ -38,7 +39,8 @@ pub fn values_of_any_length_are_read_exactly(backend: ColdStoreEntry) {
         fixture.finish_reads();
     }
     if is_long() {
-        let longest = fixture.noise(MB).repeat(VALUE_BYTES_MAX / MB).leak();
+        static LONGEST: OnceLock<Vec<u8>> = OnceLock::new();
+        let longest = LONGEST.get_or_init(|| fixture.noise(MB).repeat(VALUE_BYTES_MAX / MB));
         fixture.offer_until_ready(longest).unwrap();
     }
     fixture.until_written();
