@@ -7,6 +7,7 @@ use dovetail_seam::eviction::maxmemory_policies;
 use dovetail_tests::durable::{contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::process::has_io_threads;
 use dovetail_tests::setup::{by_depth, cases_by_depth};
+use dovetail_tests::value::request;
 use dovetail_tests::{Client, Setup, each_poller, one_poller};
 
 /// The limit, and how far the memory in use may exceed it: 1 MiB plus the largest command.
@@ -198,6 +199,26 @@ fn buffers_of_the_log_cause_no_evictions(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// `io_uring` can empty a socket at once, and the poller then holds megabytes of requests.
+fn a_deep_pipeline_causes_no_evictions(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("maxmemory", "4mb");
+    let server = launch.option("maxmemory-policy", "allkeys-lru").start()?;
+    let mut client = server.client()?;
+
+    let value = "v".repeat(1000);
+    let set = |n| request(&["SET", &format!("k{}", n % 1000), &value]);
+    let requests = Vec::from_iter((0..16_000).map(set));
+    client.send_raw(&requests.concat())?;
+    for _ in &requests {
+        let reply = client.read()?;
+        ensure!(!reply.is_error(), "a SET is answered by {reply}");
+    }
+
+    let evicted = info(&mut client, "stats", "evicted_keys")?;
+    ensure!(evicted == 0, "{evicted} keys were evicted");
+    Ok(())
+}
+
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The number of keys that a policy may evict.
@@ -336,6 +357,7 @@ one_poller!(
 );
 
 each_poller!(
+    a_deep_pipeline_causes_no_evictions,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_lowered_maxmemory_is_reached_while_reads_continue,
 );

@@ -15,11 +15,11 @@ mod listeners;
 mod receiving;
 
 use super::ListenSocket;
+use super::input::Input;
 use super::sockets::{AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
 use crate::sys::ring::{Completion, FinishedSend, Lease, Outcome, Ring, features};
 use crate::sys::{process, socket};
-use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
@@ -62,7 +62,7 @@ pub struct Uring<const MINIMAL: bool> {
     /// The range of the receive pool that the engine is reading: the last event borrows it.
     lease: Option<Lease>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
-    kept: BytesMut,
+    kept: Input,
     /// Number of the current batch: the requests between two waits. Starts at 1.
     batch: u64,
     /// Connections to close gracefully, after the replies of this iteration were submitted.
@@ -339,7 +339,7 @@ impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
             round_left: 0,
             sent: Vec::new(),
             lease: None,
-            kept: BytesMut::new(),
+            kept: Input::default(),
             batch: 1,
             closing: Vec::new(),
             to_receive: Vec::new(),
@@ -427,7 +427,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         self.give_back();
         self.resume_listeners();
         self.arm_waker();
-        self.kept = BytesMut::new();
+        self.kept = Input::default();
         let begins_round = self.sockets.begin_iteration(self.round_left > 0);
         if begins_round {
             self.restart_receives();

@@ -7,6 +7,7 @@
 
 pub mod choose;
 pub mod epoll;
+mod input;
 #[cfg_attr(portable, path = "no_io_uring.rs")]
 pub mod io_uring;
 mod iteration;

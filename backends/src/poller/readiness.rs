@@ -12,6 +12,7 @@
 mod listeners;
 
 use super::ListenSocket;
+use super::input::Input;
 use super::sockets::{
     AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES, Socket,
     Sockets,
@@ -19,7 +20,6 @@ use super::sockets::{
 use super::threads::SystemPoller;
 use crate::sys::ready::{Interest, Ready};
 use crate::sys::{Fd, is_interrupted, process, socket, would_block};
-use bytes::BytesMut;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
@@ -112,7 +112,7 @@ pub struct Readiness<S> {
     accept_pause: AcceptPause,
     receive_buffer: Box<[u8]>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
-    kept: BytesMut,
+    kept: Input,
     calls: CallCounts,
 }
 
@@ -436,7 +436,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             closing: Vec::new(),
             accept_pause: AcceptPause::default(),
             receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
-            kept: BytesMut::new(),
+            kept: Input::default(),
             calls: CallCounts::default(),
         })
     }
@@ -507,7 +507,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         if self.sockets.begin_iteration(has_unserved) {
             self.next_round = 0;
         }
-        self.kept = BytesMut::new();
+        self.kept = Input::default();
         self.ready.drain(..self.at);
         self.at = 0;
         self.accepts_left = None;

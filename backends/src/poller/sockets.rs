@@ -5,6 +5,7 @@
 //! after its `Closed` event was delivered. The next connection in the slot has another generation. `unsent` is the
 //! number of unsent bytes in `output`.
 
+use super::input::Input;
 use super::iteration::{Allowance, Iteration};
 use super::output::Output;
 use super::tls::TlsState;
@@ -12,7 +13,6 @@ use crate::sys::eventfd::Waker;
 use crate::sys::ready::Interest;
 use crate::sys::{Fd, clock, socket};
 use crate::tls::TlsHost;
-use bytes::{Buf as _, BytesMut};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_seam::poller::{
     AFTER_VALUE_BYTES, Endpoint, Event, ITERATION_BYTES, Reading, Share, SocketInfo, SocketOptions,
@@ -291,11 +291,7 @@ impl Sockets {
             return None;
         }
 
-        let bytes = if left < conn.undelivered.len() {
-            conn.undelivered.split_to(left)
-        } else {
-            std::mem::take(&mut conn.undelivered)
-        };
+        let bytes = conn.undelivered.take(left);
         conn.allowance.spend(&self.iteration, bytes.len());
         self.iteration.add(bytes.len());
         Some(Kept::Bytes(bytes))
@@ -337,10 +333,7 @@ impl Sockets {
 
         let fill = conn.fill.insert(Box::new(Fill::new(buffer, wanted)));
         let taken = fill.take(&conn.undelivered);
-        conn.undelivered.advance(taken);
-        if conn.undelivered.is_empty() {
-            conn.undelivered = BytesMut::new();
-        }
+        conn.undelivered.skip(taken);
 
         let missing = fill.missing();
         if taken > 0 {
@@ -614,7 +607,7 @@ pub(super) struct Conn {
     pub(super) registered: Interest,
     pub(super) output: Output,
     /// Input that was received but not yet delivered to the engine, because of its share, a pause or a switch of pollers.
-    pub(super) undelivered: BytesMut,
+    pub(super) undelivered: Input,
     pub(super) fill: Option<Box<Fill>>,
     /// The last value was too large for one receive, and another may follow. The next receive is small, because the bytes
     /// that arrive before the engine provides its buffer must be copied.
@@ -653,12 +646,12 @@ pub(super) struct RingRequests {
 pub(super) enum Kept {
     /// The complete large value that the engine waits for.
     Value(Vec<u8>),
-    Bytes(BytesMut),
+    Bytes(Input),
 }
 
 impl Kept {
     /// Turns this input into an event. The bytes move into `lent`, from which the event borrows them.
-    pub(super) fn into_event(self, conn: ConnId, lent: &mut BytesMut) -> Event<'_> {
+    pub(super) fn into_event(self, conn: ConnId, lent: &mut Input) -> Event<'_> {
         match self {
             Self::Value(buffer) => Event::Filled { conn, buffer },
             Self::Bytes(bytes) => {
@@ -680,7 +673,7 @@ impl Conn {
             allowance: Allowance::new(share),
             registered: Interest::NONE,
             output: Output::default(),
-            undelivered: BytesMut::new(),
+            undelivered: Input::default(),
             fill: None,
             expects_large_value: false,
             is_at_end: false,
@@ -716,7 +709,7 @@ impl Conn {
     pub(super) fn begin_closing(&mut self) {
         self.phase = Phase::Closing;
         self.fill = None;
-        self.undelivered = BytesMut::new();
+        self.undelivered = Input::default();
     }
 
     /// Drops all input and output. Returns whether the connection was not established yet.

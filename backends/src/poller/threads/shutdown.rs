@@ -157,10 +157,10 @@ fn keep_input(id: ConnId, place: Placement, mut early: Vec<u8>, sockets: &mut So
         return;
     }
 
-    early.extend_from_slice(&conn.undelivered);
+    early.extend_from_slice(&std::mem::take(&mut conn.undelivered));
     if let Some(mut fill) = place.fill {
         fill.take_from(&mut early);
         conn.fill = Some(fill);
     }
-    conn.undelivered = early.as_slice().into();
+    conn.undelivered.extend_from_slice(&early);
 }

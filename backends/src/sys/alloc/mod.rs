@@ -97,6 +97,8 @@ enum Counter {
     Unassigned,
     Slot(&'static Slot),
     Shared,
+    /// The thread is inside [`uncounted`].
+    Off,
 }
 
 /// The allocator with counting. [`Account::used`] works only if this is the program's global allocator.
@@ -136,15 +138,20 @@ unsafe fn count_allocation(at: *mut u8, size: usize, align: usize) -> *mut u8 {
 
 #[cold]
 fn count_change_slowly(counter: Counter, change: isize) {
-    if let Counter::Unassigned = counter {
-        CURRENT.set(take_slot(0));
-        count_change(change);
-        if SLOT_GUARD.try_with(|_| ()).is_err() {
-            release_slot(CURRENT.replace(Counter::Shared));
+    match counter {
+        Counter::Unassigned => {
+            CURRENT.set(take_slot(0));
+            count_change(change);
+            if SLOT_GUARD.try_with(|_| ()).is_err() {
+                release_slot(CURRENT.replace(Counter::Shared));
+            }
         }
-        return;
+        Counter::Slot(slot) => slot.add(change),
+        Counter::Shared => {
+            SHARED_NET.fetch_add(change, Ordering::Relaxed);
+        }
+        Counter::Off => {}
     }
-    SHARED_NET.fetch_add(change, Ordering::Relaxed);
 }
 
 /// Takes a free slot for `account`: a released one of this account, or a new one.
@@ -175,7 +182,7 @@ fn own_net() -> Option<isize> {
     match CURRENT.get() {
         Counter::Slot(slot) => Some(slot.net.load(Ordering::Relaxed)),
         Counter::Shared => Some(SHARED_NET.load(Ordering::Relaxed)),
-        Counter::Unassigned => None,
+        Counter::Unassigned | Counter::Off => None,
     }
 }
 
@@ -185,6 +192,17 @@ pub(crate) fn drop_and_count<T>(value: T) -> usize {
     drop(value);
     let freed = before.wrapping_sub(own_net().unwrap_or(0));
     usize::try_from(freed).unwrap_or(0)
+}
+
+/// Runs `work` without counting what it allocates or frees, so that no [`Account`] has it.
+///
+/// What is allocated here must also be resized and freed here, on any thread. Otherwise, the account becomes too low.
+#[inline]
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let counter = CURRENT.replace(Counter::Off);
+    let result = work();
+    CURRENT.set(counter);
+    result
 }
 
 /// Whether [`Counting`] is the global allocator of the program. Only an allocation can show that.
@@ -232,7 +250,7 @@ impl Account {
     pub fn current() -> Self {
         match CURRENT.get() {
             Counter::Slot(slot) => Self(slot.account.load(Ordering::Relaxed)),
-            Counter::Unassigned | Counter::Shared => Self::PROCESS,
+            Counter::Unassigned | Counter::Shared | Counter::Off => Self::PROCESS,
         }
     }
 
@@ -363,6 +381,19 @@ mod tests {
         assert_eq!(account.used(), 0);
         drop(entered);
         assert_eq!(Account::current(), Account::PROCESS);
+    }
+
+    #[test]
+    fn uncounted_memory_is_in_no_account() {
+        let account = Account::open();
+        let _entered = account.enter();
+        let input = uncounted(|| take(1000, 8));
+        let data = take(100, 8);
+        assert_eq!(account.used(), 112);
+
+        uncounted(|| give(input.0, input.1));
+        assert_eq!(account.used(), 112);
+        give(data.0, data.1);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //! | a message for another client | Call [`send_message`](super::send_message). |
 //! | output that a poller has converted, as TLS does | Call [`ReplyBuf::charge_like`]. |
 //! | other state of a TLS session, which exists before the engine knows of its client | Add it to the session's charge in `backends::poller::tls`. The engine sees only the sum, `Host::tls_memory`. |
+//! | input that a poller has received ahead of its turn | Keep it in an `Input` of `backends::poller`. Like a socket's buffer, that is no part of `used_memory`. |
 //! | a buffer that belongs to no connection | See `memory::accounting`. |
 //!
 //! Nothing else is needed for `maxmemory`, `maxmemory-clients`, `INFO` and `CLIENT LIST`. `Engine::check` finds a
