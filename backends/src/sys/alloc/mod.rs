@@ -196,7 +196,8 @@ pub(crate) fn drop_and_count<T>(value: T) -> usize {
 
 /// Runs `work` without counting what it allocates or frees, so that no [`Account`] has it.
 ///
-/// What is allocated here must also be resized and freed here, on any thread. Otherwise, the account becomes too low.
+/// The caller must also resize and free those blocks inside `uncounted`, on whichever thread. A counted free would
+/// subtract bytes that the account never had.
 #[inline]
 pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     let counter = CURRENT.replace(Counter::Off);
