@@ -8,11 +8,16 @@ use super::setting::{Kind, Need};
 /// The length of a headline's title and the dashes behind it, in `dovetail.conf`.
 const HEADLINE_WIDTH: usize = 92;
 
+/// The directives that `dovetail.conf` sets, as `redis.conf` does. Without its `bind` line, setting a password would also open
+/// the server to the network.
+const ACTIVE: [&str; 2] = ["bind", "protected-mode"];
+
 const CONF_HEAD: &str = "\
 # The default configuration of Dovetail, with an explanation of every directive.
 #
-# To use this file, run `dovetail-server dovetail.conf`. Your own file needs only the lines that you
-# change, because any directive that you leave out keeps the default shown here.
+# To use this file, run `dovetail-server dovetail.conf`. The defaults are shown as comments: to change
+# one, remove its `# ` and edit the value. Leave the others as they are, so that you get the defaults
+# of each later version. Only `bind` and `protected-mode` are set, to keep remote clients out.
 #
 # Each line holds one directive: a name followed by its values. Names are not case-sensitive. Put
 # quotes around a value that is empty or contains spaces. Lines that start with # are comments. If a
@@ -80,7 +85,8 @@ pub fn render_default_conf(default: &Config) -> String {
             out.push('\n');
             out.extend(row.doc.iter().map(|line| format!("#{line}\n")));
             describe(&mut out, row, default);
-            default_lines(&mut out, row, default, "");
+            let mark = if ACTIVE.contains(&row.name) { "" } else { "# " };
+            default_lines(&mut out, row, default, mark);
         }
     }
 
@@ -201,10 +207,10 @@ fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str
     );
 
     if lines.is_empty() {
-        // An empty string is written as "". An empty list has no valid line, so a comment shows the syntax.
-        let (mark, value) = match row.kind {
-            Kind::List { .. } => ("# ", "..."),
-            _ => (mark, "\"\""),
+        // An empty string is written as "". An empty list has no valid line, so dots stand for its items.
+        let value = match row.kind {
+            Kind::List { .. } => "...",
+            _ => "\"\"",
         };
         *out += &format!("{mark}{} {value}\n", row.name);
     }

@@ -44,7 +44,8 @@ group! {
     Persistence at persistence {
         /// When to save a snapshot automatically. For example, `save 300 100` saves after 300 seconds if
         /// there have been at least 100 changes. You can give several pairs, on one line or on separate
-        /// lines. `save ""` disables automatic snapshots.
+        /// lines. One `save` line replaces all three defaults, so repeat those that you want to keep.
+        /// `save ""` disables automatic snapshots.
         save: SavePoints = SavePoints::standard(),
         "save", Kind::List { shape: "pairs of seconds and changes" }, Mutable, Live;
 

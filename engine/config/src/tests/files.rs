@@ -552,12 +552,38 @@ fn renames_are_kept_in_order() {
 }
 
 #[test]
-fn the_generated_file_contains_the_defaults() {
+fn the_generated_file_sets_only_what_keeps_remote_clients_out() {
+    let text = render_default_conf(&Config::default());
+    let active: Vec<_> = text
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .collect();
+    assert_eq!(active, ["bind 127.0.0.1 -::1", "protected-mode yes"]);
+}
+
+#[test]
+fn the_commented_lines_of_the_generated_file_give_the_defaults() {
     let mut defaults = Config::default();
-    let loaded = load(&render_default_conf(&defaults)).unwrap();
+    let text = render_default_conf(&defaults);
+
+    // In the paragraph of a directive, its lines follow the syntax, which is in parentheses.
+    let uncommented: Vec<_> = text
+        .split("\n\n")
+        .filter_map(|paragraph| paragraph.rsplit_once("\n# ("))
+        .flat_map(|(_, rest)| rest.lines().skip(1))
+        .map(|line| line.trim_start_matches("# "))
+        .filter(|line| !line.ends_with(" ..."))
+        .collect();
+    assert!(uncommented.contains(&"save 300 100"));
+
     // The file has a line for it.
     defaults.set_derived("bind", false);
-    assert_eq!(loaded, defaults);
+    assert_eq!(load(&uncommented.join("\n")).unwrap(), defaults);
+}
+
+#[test]
+fn one_save_line_replaces_all_default_save_points() {
+    assert_eq!(loaded("save 900 1", "save"), "900 1");
 }
 
 #[test]
