@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::Result;
 use clap::Subcommand;
 
+use crate::lint::SHELLCHECK;
 use crate::tool::Tool;
 use crate::workspace::{Workspace, program, run_visibly};
 
@@ -16,11 +17,6 @@ const CARGO_DENY: Tool = Tool {
 const ACTIONLINT: Tool = Tool {
     name: "actionlint",
     version: "1.7.12",
-};
-
-const SHELLCHECK: Tool = Tool {
-    name: "shellcheck",
-    version: "0.11.0",
 };
 
 const ZIZMOR: Tool = Tool {

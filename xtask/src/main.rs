@@ -19,6 +19,7 @@ mod fakeredis_projects;
 mod guides;
 mod kafka;
 mod lab;
+mod lint;
 mod macos;
 mod one_build;
 mod package;
@@ -64,6 +65,8 @@ enum Task {
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,
+    /// Check the Python, shell and JavaScript files with ruff, mypy, ShellCheck and Biome.
+    Lint,
     /// Check the dependencies or the workflows.
     #[command(subcommand)]
     Audit(audit::Subject),
@@ -217,6 +220,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Tidy => tidy::run(&workspace),
+        Task::Lint => lint::run(&workspace),
         Task::Audit(subject) => audit::run(&workspace, subject),
         Task::OneBuild => one_build::check(&workspace),
         Task::Docs { check: true } => docs::compare(&workspace),

@@ -68,7 +68,7 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
 
     let package = workspace.root.join(PACKAGE);
     let libraries = libraries(workspace)?;
-    let linters = installed(workspace, "python-linters", LINTERS, pip_install)?;
+    let linters = linters(workspace)?;
     let node = installed(workspace, "python-node", NODE, npm_install)?;
 
     let path = env::join_paths([&package, &libraries, &linters])?;
@@ -108,6 +108,11 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
 /// Installs what the tests import, and returns the folder for `PYTHONPATH`.
 pub(crate) fn libraries(workspace: &Workspace) -> Result<PathBuf> {
     installed(workspace, "python-tests", LIBRARIES, pip_install)
+}
+
+/// Installs ruff and mypy, and returns the folder for `PYTHONPATH`.
+pub(crate) fn linters(workspace: &Workspace) -> Result<PathBuf> {
+    installed(workspace, "python-linters", LINTERS, pip_install)
 }
 
 /// Returns the folder `name` with these packages. Installs them unless the folder has been made from the same list.

@@ -190,7 +190,7 @@ macro_rules! tools {
     };
 }
 
-/// Selects all packages for clippy, with the features that we ship. `dovetail-module-tests` has no code of its own.
+/// Selects all packages for clippy and rustdoc, with the features that we ship. `dovetail-module-tests` has no code of its own.
 macro_rules! linted {
     () => {
         concat!(
@@ -331,6 +331,12 @@ pub(crate) const SUITES: &[Suite] = &[
         &[(Program::Xtask, "audit dependencies"), (Program::Xtask, "audit workflows")],
     )
     .waits(),
+    suite(
+        "lint",
+        "do the Python, shell and JavaScript files pass their linters?",
+        &[(Program::Xtask, "lint")],
+    )
+    .waits(),
     // The libraries are in this suite because cargo would choose other features for them alone, and compile them again.
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
@@ -374,6 +380,11 @@ pub(crate) const SUITES: &[Suite] = &[
                 concat!("clippy ", linted!(), " ", unselected!(), " --test guides --test portable --test programs -- -D warnings"),
             ),
         ],
+    ),
+    suite(
+        "rustdoc",
+        "do all links in the documentation of the code resolve?",
+        one!(Cargo, "doc --no-deps --keep-going --document-private-items", linted!()),
     ),
     suite(
         "asan",

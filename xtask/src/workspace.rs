@@ -28,6 +28,28 @@ impl Workspace {
         fs::read_to_string(self.root.join(path)).with_context(|| format!("cannot read {path}"))
     }
 
+    /// The paths of all files, relative to the root and sorted, except for build output and the folders of tools.
+    pub(crate) fn files(&self) -> Result<Vec<String>> {
+        let mut files = Vec::new();
+        let mut folders = vec![PathBuf::new()];
+        while let Some(folder) = folders.pop() {
+            let entries = fs::read_dir(self.root.join(&folder));
+            for entry in entries.with_context(|| format!("cannot read {}", folder.display()))? {
+                let entry = entry?;
+                let path = folder.join(entry.file_name());
+                let kind = entry.file_type()?;
+                if kind.is_file() {
+                    files.push(path.display().to_string());
+                } else if kind.is_dir() && holds_sources(&entry.file_name().to_string_lossy()) {
+                    folders.push(path);
+                }
+            }
+        }
+
+        files.sort();
+        Ok(files)
+    }
+
     /// Reads the output of `cargo metadata`.
     pub(crate) fn parse(metadata: &str) -> Result<Self> {
         let json: Value = serde_json::from_str(metadata).context("cargo metadata is no JSON")?;
@@ -36,6 +58,14 @@ impl Workspace {
             target: PathBuf::from(text(&json, "target_directory")?),
             root: PathBuf::from(root),
         })
+    }
+}
+
+fn holds_sources(folder: &str) -> bool {
+    match folder {
+        ".cargo" | ".ci" | ".github" => true,
+        "target" | "node_modules" => false,
+        _ => !folder.starts_with('.'),
     }
 }
 

@@ -10,7 +10,7 @@ mod text;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
 use crate::workspace::Workspace;
 
@@ -85,8 +85,14 @@ fn has_extension(path: &str, among: &[&str]) -> bool {
 /// Checks all files and prints every finding.
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let mut files = Vec::new();
-    read_folder(&workspace.root, "", &mut files)?;
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    for path in workspace.files()? {
+        if has_extension(&path, TEXTS) || path == ".ci/run" {
+            let bytes = fs::read(workspace.root.join(&path))?;
+            let text = String::from_utf8_lossy(&bytes).into_owned();
+            files.push(SourceFile { path, text });
+        }
+    }
+
     let tree = Tree { files };
     let mut findings = check(&tree);
     if let Some(history) = results::history(&workspace.root) {
@@ -112,33 +118,6 @@ fn check(tree: &Tree) -> Vec<Finding> {
     findings.sort();
     findings.dedup();
     findings
-}
-
-/// Adds the text files in `root/below` and its subfolders to `files`, except for build output and
-/// most hidden folders.
-fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<()> {
-    let folder = root.join(below);
-    let entries = fs::read_dir(&folder);
-    let entries = entries.with_context(|| format!("cannot read {}", folder.display()))?;
-
-    for entry in entries {
-        let entry = entry?;
-        let Ok(name) = entry.file_name().into_string() else {
-            continue;
-        };
-        let path = Path::new(below).join(&name).display().to_string();
-        let kind = entry.file_type()?;
-        if kind.is_dir() {
-            let is_hidden = name.starts_with('.') && name != ".cargo" && name != ".ci";
-            if !is_hidden && name != "target" && name != "node_modules" {
-                read_folder(root, &path, files)?;
-            }
-        } else if kind.is_file() && (has_extension(&name, TEXTS) || path == ".ci/run") {
-            let text = String::from_utf8_lossy(&fs::read(entry.path())?).into_owned();
-            files.push(SourceFile { path, text });
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
