@@ -179,8 +179,8 @@ impl Files {
         }
     }
 
-    /// The end of the data in a file, if it has a footer with this `key`.
-    pub(super) fn data_end(&self, path: &Path, key: u64) -> DiskResult<Option<DataEnd>> {
+    /// The end of the data in a file, if it has a footer. `key` is that of its manifest.
+    pub(super) fn data_end(&self, path: &Path, key: Option<u64>) -> DiskResult<Option<DataEnd>> {
         self.with(path, Open::Read, |file| {
             let size = self.disk().len(file)?;
             footer::find_end(size, key, |at, into| {

@@ -154,8 +154,7 @@ impl Folder {
 
     /// The end of the data in the file at `path`, if it has a footer.
     pub(super) fn data_end(&self, path: &Path) -> DiskResult<Option<DataEnd>> {
-        let key = self.manifest.footer_key;
-        key.map_or(Ok(None), |key| self.files.data_end(path, key))
+        self.files.data_end(path, self.manifest.footer_key)
     }
 
     /// The length of the file at `path` without preallocated space; `None` if it does not exist.

@@ -10,6 +10,9 @@
 //!
 //! A crash can also leave an ordinary file that ends in the middle of a client's value. So that no value can pass for a footer,
 //! the footer's own checksum depends on a random key, which is in the manifest.
+//!
+//! Version 1 has its key in an extended attribute, which copies lose, and the key of a later version can be anywhere. Such a
+//! footer counts only if it lies outside every record, which takes a pass over the file.
 
 use super::Reader;
 use std::ops::Range;
@@ -24,7 +27,8 @@ pub const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// A power failure does not tear an aligned unit of this size. Real devices promise that for a whole sector.
 const ATOMIC_BYTES: u64 = 16;
-const MAGIC: u64 = u64::from_le_bytes(*b"DVTLEND2");
+/// The digit is the version.
+const MAGIC: [u8; 8] = *b"DVTLEND2";
 
 /// Describes one of the latest writes to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +81,8 @@ impl Footer {
     /// Encodes the footer, and signs it with `key`.
     #[must_use]
     pub fn to_bytes(self, key: u64) -> [u8; Self::BYTES] {
-        let fields = [MAGIC, self.start, self.len, self.checksum, self.synced_len];
+        let magic = u64::from_le_bytes(MAGIC);
+        let fields = [magic, self.start, self.len, self.checksum, self.synced_len];
         let fields = fields.map(u64::to_le_bytes);
         let fields = fields.as_flattened();
 
@@ -87,8 +92,10 @@ impl Footer {
         bytes
     }
 
-    /// `None` unless `block` begins with an intact footer that was signed with `key`.
-    fn parse(block: &[u8], key: u64) -> Option<Self> {
+    /// `None` unless `block` begins with an intact footer that was signed with `key`, or has the layout of version 1.
+    fn parse(block: &[u8], key: Option<u64>) -> Option<Self> {
+        const VERSION_1_BYTES: usize = 5 * size_of::<u64>();
+
         let bytes = block.first_chunk::<{ Self::BYTES }>()?;
         let field = |index: usize| u64::from_le_bytes(bytes.as_chunks().0[index]);
         let footer = Self {
@@ -97,36 +104,60 @@ impl Footer {
             checksum: field(3),
             synced_len: field(4),
         };
-        (footer.to_bytes(key) == *bytes).then_some(footer)
+
+        if version_of(block)? == 1 {
+            let padding = block.get(VERSION_1_BYTES..BLOCK_LEN)?;
+            // It has its signature in place of the synced length.
+            return without_zeros(padding).is_empty().then_some(Self {
+                synced_len: 0,
+                ..footer
+            });
+        }
+        (footer.to_bytes(key?) == *bytes).then_some(footer)
     }
 }
 
-/// Finds the end of the data in a file of `size` bytes. `None` for an ordinary file, which has no footer with this `key`.
-/// `read` fills a buffer from an offset, as far as the file goes. A server may be writing the file meanwhile.
+/// The version of the footer with which `block` seems to begin.
+fn version_of(block: &[u8]) -> Option<u8> {
+    let digit = block.strip_prefix(&MAGIC[..MAGIC.len() - 1])?.first()?;
+    digit.is_ascii_digit().then(|| digit - b'0')
+}
+
+/// The offset of the block that would have the footer in a file of `size` bytes.
+fn footer_offset(size: u64) -> Option<u64> {
+    (size > BLOCK_BYTES && size.is_multiple_of(BLOCK_BYTES)).then(|| size - BLOCK_BYTES)
+}
+
+/// Finds the end of the data in a file of `size` bytes. `key` is that of its manifest. `None` for an ordinary file, which has no
+/// valid footer. `read` fills a buffer from an offset, as far as the file goes. A server may be writing the file meanwhile.
 ///
 /// # Errors
 /// Those of `read`.
 pub fn find_end<E>(
     size: u64,
-    key: u64,
+    key: Option<u64>,
     mut read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
 ) -> Result<Option<DataEnd>, E> {
-    if size <= BLOCK_BYTES || !size.is_multiple_of(BLOCK_BYTES) {
+    let Some(footer_at) = footer_offset(size) else {
         return Ok(None);
-    }
-    let mut read_range = |from: u64, to: u64| {
-        let mut bytes = vec![0; usize::try_from(to - from).unwrap_or(usize::MAX)];
-        read(from, &mut bytes).map(|()| bytes)
     };
+    let mut block = [0; BLOCK_LEN];
+    read(footer_at, &mut block)?;
 
-    let footer_at = size - BLOCK_BYTES;
     let is_in_range = |footer: &Footer| {
         let space = footer_at.saturating_sub(footer.start);
         footer.len < space && space <= GROWTH_BYTES_MAX + BLOCK_BYTES
     };
-    let footer = Footer::parse(&read_range(footer_at, size)?, key);
-    let Some(footer) = footer.filter(is_in_range) else {
+    let Some(footer) = Footer::parse(&block, key).filter(is_in_range) else {
         return Ok(None);
+    };
+    if version_of(&block) == Some(1) && skip_records(size, &mut read)?.is_some() {
+        return Ok(None);
+    }
+
+    let mut read_range = |from: u64, to: u64| {
+        let mut bytes = vec![0; usize::try_from(to - from).unwrap_or(usize::MAX)];
+        read(from, &mut bytes).map(|()| bytes)
     };
 
     // In this order, a write of a running server is complete if we have seen a later one.
@@ -155,10 +186,59 @@ pub fn find_end<E>(
     }))
 }
 
+/// The version of the footer in a file of `size` bytes, if it is too new for this program. `read` is as for [`find_end`].
+///
+/// # Errors
+/// Those of `read`.
+pub fn later_version<E>(
+    size: u64,
+    mut read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
+) -> Result<Option<u8>, E> {
+    let Some(footer_at) = footer_offset(size) else {
+        return Ok(None);
+    };
+    let mut magic = [0; MAGIC.len()];
+    read(footer_at, &mut magic)?;
+
+    let version = version_of(&magic);
+    let is_later = version > version_of(&MAGIC) && skip_records(size, read)?.is_none();
+    Ok(version.filter(|_| is_later))
+}
+
+/// Parses the first `len` bytes of a file, of which the last record may be incomplete. `None` if they have anything but records,
+/// such as a footer. `read` is as for [`find_end`].
+///
+/// # Errors
+/// Those of `read`.
+pub fn skip_records<E>(
+    len: u64,
+    mut read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
+) -> Result<Option<Reader>, E> {
+    // No limit may hide a changed length that the loader would take for a torn record.
+    let mut reader = Reader::new(0).with_arg_limit(u64::MAX);
+    let mut at = 0;
+    loop {
+        match reader.next_item() {
+            Ok(Some(_)) => continue,
+            Ok(None) if at == len => return Ok(Some(reader)),
+            Ok(None) => {}
+            Err(_) => return Ok(None),
+        }
+
+        let room = reader.room();
+        let wanted = room
+            .len()
+            .min(usize::try_from(len - at).unwrap_or(usize::MAX));
+        read(at, &mut room[..wanted])?;
+        reader.mark_filled(wanted);
+        at += wanted as u64;
+    }
+}
+
 /// Whether `block`, the last one of a file, begins like a footer. Without the key, that proves nothing.
 #[must_use]
 pub fn resembles_footer(block: &[u8]) -> bool {
-    block.starts_with(&MAGIC.to_le_bytes())
+    version_of(block).is_some()
 }
 
 /// The offset of the first zero that a torn write can have left in `bytes`, which begin at the offset `start`. Zeros follow them.
@@ -176,7 +256,7 @@ fn without_zeros(bytes: &[u8]) -> &[u8] {
 }
 
 /// Removes the zeros at the end of `space`, which ends with a block, and the previous footer if the file was growing.
-fn without_padding(space: &[u8], key: u64) -> &[u8] {
+fn without_padding(space: &[u8], key: Option<u64>) -> &[u8] {
     let written = without_zeros(space);
     let blocks_after = (space.len() - written.len()) / BLOCK_LEN;
     let last_block = space.len().checked_sub((blocks_after + 1) * BLOCK_LEN);
@@ -192,6 +272,9 @@ mod tests {
     use std::convert::Infallible;
 
     const KEY: u64 = 7;
+    const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+    /// The beginning of a record that goes on beyond the end of the file.
+    const LONG_VALUE: &[u8] = b"*1\r\n$99999\r\n";
     const SPACE: usize = 4 * BLOCK_LEN;
 
     /// A file with these writes, whose footer describes the one with the index `described`.
@@ -206,11 +289,24 @@ mod tests {
         file
     }
 
-    fn end_with(key: u64, file: &[u8]) -> Option<DataEnd> {
-        let Ok(end) = find_end::<Infallible>(file.len() as u64, key, |at, into| {
+    /// Gives the footer of `file` another version. From version 1, it drops the last field.
+    fn with_version(version: u8, mut file: Vec<u8>) -> Vec<u8> {
+        file[SPACE + 7] = b'0' + version;
+        if version == 1 {
+            file[SPACE + 32..][..16].copy_from_slice(b"signed..\0\0\0\0\0\0\0\0");
+        }
+        file
+    }
+
+    fn reading(file: &[u8]) -> impl FnMut(u64, &mut [u8]) -> Result<(), Infallible> {
+        |at, into| {
             into.copy_from_slice(&file[usize::try_from(at).unwrap()..][..into.len()]);
             Ok(())
-        });
+        }
+    }
+
+    fn end_with(key: u64, file: &[u8]) -> Option<DataEnd> {
+        let Ok(end) = find_end(file.len() as u64, Some(key), reading(file));
         end
     }
 
@@ -251,7 +347,6 @@ mod tests {
 
     #[test]
     fn a_synced_record_that_seems_incomplete_is_damage() {
-        const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
         let after_reading = |second: &[u8], last: &[u8]| {
             let file = file(&[PING, second, last], 2);
             let mut end = end_with(KEY, &file).unwrap();
@@ -289,5 +384,48 @@ mod tests {
         let previous = Footer::of_write(0, b"data", 0).to_bytes(KEY);
         growing[BLOCK_LEN..][..Footer::BYTES].copy_from_slice(&previous);
         assert_eq!(end_of(&growing), (4..4, false));
+    }
+
+    #[test]
+    fn version_1_needs_no_key() {
+        let binary =
+            b"*1\r\n$32\r\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\r\n";
+        let end_without_key = |file: &[u8]| {
+            let Ok(end) = find_end(file.len() as u64, None, reading(file));
+            end.map(|end| (end.later, end.is_damaged))
+        };
+
+        let mut whole = with_version(1, file(&[PING, binary, PING], 1));
+        assert_eq!(end_without_key(&whole), Some((71..71, false)));
+        whole[30] = 1;
+        assert_eq!(end_without_key(&whole), Some((14..71, true)));
+
+        // The binary write has arrived, but its update of the footer has not.
+        let torn = with_version(1, file(&[PING, binary], 0));
+        assert_eq!(end_without_key(&torn), Some((23..57, false)));
+
+        let mut growing = with_version(1, file(&[PING, b""], 1));
+        growing.copy_within(SPACE.., BLOCK_LEN);
+        assert_eq!(end_without_key(&growing), Some((14..14, false)));
+
+        assert_eq!(end_without_key(&file(&[PING], 0)), None);
+    }
+
+    #[test]
+    fn a_footer_of_another_version_inside_a_value_is_data() {
+        let [old, new] = [1, 3].map(|version| with_version(version, file(&[PING, LONG_VALUE], 0)));
+        assert_eq!(end_with(KEY, &old), None);
+        assert_eq!(later_version(new.len() as u64, reading(&new)), Ok(None));
+    }
+
+    #[test]
+    fn only_a_version_above_2_is_later() {
+        for (version, expected) in [(1, None), (2, None), (3, Some(3))] {
+            let file = with_version(version, file(&[PING], 0));
+            assert_eq!(
+                later_version(file.len() as u64, reading(&file)),
+                Ok(expected)
+            );
+        }
     }
 }

@@ -8,7 +8,7 @@ use dovetail_aof::Manifest;
 use dovetail_aof::footer::{self, BLOCK_BYTES, BLOCK_LEN, DataEnd};
 use dovetail_backends::disk::{Layer, Layered, SystemDisk};
 use dovetail_seam::disk::{Access, Disk, DiskResult, FileId, Open};
-use dovetail_seam::persistence::SharedDisk;
+use dovetail_seam::persistence::{PersistError, SharedDisk};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,12 +41,24 @@ pub(crate) fn find<E>(
     size: u64,
     read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
 ) -> Result<Option<Preallocated>, E> {
-    let key = size.is_multiple_of(BLOCK_BYTES).then(|| footer_key(path));
-    let Some(key) = key.flatten() else {
+    let Some(manifest) = manifest_ending_with(path, size) else {
         return Ok(None);
     };
-    let end = footer::find_end(size, key, read)?;
+    let end = footer::find_end(size, manifest.footer_key, read)?;
     Ok(end.map(|end| Preallocated { size, end }))
+}
+
+/// Fails if `file`, which is at `path` and has `size` bytes, ends with a footer that only a later version can read.
+pub(crate) fn expect_known_version(path: &Path, size: u64, file: &File) -> Result<(), Unreadable> {
+    if manifest_ending_with(path, size).is_none() {
+        return Ok(());
+    }
+    let version = footer::later_version(size, |at, into| file.read_at(into, at).map(drop));
+    let Some(version) = version.map_err(Unreadable::reading)? else {
+        return Ok(());
+    };
+    let error = PersistError::LaterFooter(path.to_path_buf(), version);
+    Err(Unreadable::Other(error.to_string().into()))
 }
 
 /// Whether the file of `report` seems to have a footer, but no manifest beside it has a key for that.
@@ -54,15 +66,20 @@ pub(crate) fn lacks_key(report: &FileReport) -> bool {
     let mut block = [0; BLOCK_LEN];
     let at = report.bytes.saturating_sub(BLOCK_BYTES);
     let read = File::open(&report.path).and_then(|file| file.read_exact_at(&mut block, at));
-    read.is_ok() && footer::resembles_footer(&block) && footer_key(&report.path).is_none()
+    let key = || manifest_ending_with(&report.path, report.bytes)?.footer_key;
+    read.is_ok() && footer::resembles_footer(&block) && key().is_none()
 }
 
-fn footer_key(path: &Path) -> Option<u64> {
+/// The manifest whose last file is at `path`, if a file of `size` bytes can have a footer.
+fn manifest_ending_with(path: &Path, size: u64) -> Option<Manifest> {
+    if !size.is_multiple_of(BLOCK_BYTES) {
+        return None;
+    }
     let folder = folder_of(path);
     manifests_in(folder).ok()?.iter().find_map(|name| {
         let manifest = Manifest::parse(&read_manifest(&folder.join(name)).ok()?).ok()?;
-        let last = manifest.incrs.last()?;
-        manifest.footer_key.filter(|_| path.ends_with(&last.name))
+        let is_last = path.ends_with(&manifest.incrs.last()?.name);
+        is_last.then_some(manifest)
     })
 }
 

@@ -42,6 +42,7 @@ impl SourceFile {
 
         let file = File::open(path).map_err(failed)?;
         let size = file.metadata().map_err(failed)?.len();
+        preallocated::expect_known_version(path, size, &file)?;
         let found = preallocated::find(path, size, |at, into| file.read_at(into, at).map(drop));
         let preallocated = found.map_err(Unreadable::reading)?;
         let len = preallocated.as_ref().map_or(size, Preallocated::intact_len);

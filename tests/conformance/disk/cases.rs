@@ -344,7 +344,7 @@ pub(super) fn deferred_writes_are_visible_at_once_and_survive_after_their_sync<P
     fixture.folder_on_disk.reopen();
     let mut found = fixture.contents("a");
     let read = |at: u64, into: &mut [u8]| (&found[at.try_into().unwrap()..]).read_exact(into);
-    if let Some(end) = key.and_then(|key| find_end(found.len() as u64, key, read).unwrap()) {
+    if let Some(end) = find_end(found.len() as u64, key, read).unwrap() {
         found.truncate(end.later.start.try_into().unwrap());
     }
     assert_eq!(found, expected);

@@ -108,7 +108,9 @@ impl Log {
 
 fn end_of(image: &[u8]) -> footer::DataEnd {
     let read = |at: u64, mut into: &mut [u8]| io::Write::write(&mut into, &image[in_memory(at)..]);
-    let end = footer::find_end(image.len() as u64, KEY, |at, into| read(at, into).map(drop));
+    let end = footer::find_end(image.len() as u64, Some(KEY), |at, into| {
+        read(at, into).map(drop)
+    });
     end.unwrap().expect("the file has a footer")
 }
 

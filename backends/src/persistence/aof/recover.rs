@@ -2,9 +2,8 @@
 
 use super::super::files::Files;
 use super::super::folder::Folder;
-use dovetail_aof::Reader;
-use dovetail_aof::footer::DataEnd;
-use dovetail_seam::disk::{Disk, DiskResult, FileId, Open};
+use dovetail_aof::footer::{self, DataEnd};
+use dovetail_seam::disk::{Disk, Open};
 use dovetail_seam::persistence::{PersistError, PersistResult, Settings};
 use std::path::Path;
 use std::thread;
@@ -43,6 +42,10 @@ pub(super) fn recover_last_file(
     let Some(size) = files.len_of(&path)? else {
         return Ok(None);
     };
+    let read = |at, into: &mut [u8]| files.read_at(&path, at, into).map(drop);
+    if let Some(version) = footer::later_version(size, read)? {
+        return Err(PersistError::LaterFooter(path, version));
+    }
     let Some(end) = folder.data_end(&path)? else {
         // If the server appended behind bytes that only the cache has, the next reboot would reveal a hole before confirmed writes.
         let from = size.saturating_sub(VERIFIED_BYTES);
@@ -85,7 +88,9 @@ pub fn expect_trimmable(
     settings: &Settings,
 ) -> PersistResult<()> {
     let file = disk.open(path, Open::Read)?;
-    let reader = skip_records(disk, file, end.later.start);
+    let reader = footer::skip_records(end.later.start, |at, into| {
+        disk.read(file, at, into).map(drop)
+    });
     disk.close(file);
     if let Some(reader) = reader? {
         end.note_last_record(&reader);
@@ -97,30 +102,5 @@ pub fn expect_trimmable(
         Ok(())
     } else {
         Err(PersistError::TornWrite(path.to_path_buf(), end.later))
-    }
-}
-
-/// Parses the first `len` bytes of `file`. `None` if one of its records is malformed, which the loader reports.
-fn skip_records(disk: &mut dyn Disk, file: FileId, len: u64) -> DiskResult<Option<Reader>> {
-    // No limit may hide a changed length that the loader would take for a torn record.
-    let mut reader = Reader::new(0).with_arg_limit(u64::MAX);
-    let mut at = 0;
-    loop {
-        match reader.next_item() {
-            Ok(Some(_)) => continue,
-            Ok(None) => {}
-            Err(_) => return Ok(None),
-        }
-
-        let room = reader.room();
-        let wanted = room
-            .len()
-            .min(usize::try_from(len - at).unwrap_or(usize::MAX));
-        let got = disk.read(file, at, &mut room[..wanted])?;
-        if got == 0 {
-            return Ok(Some(reader));
-        }
-        reader.mark_filled(got);
-        at += got as u64;
     }
 }

@@ -14,6 +14,8 @@ pub enum PersistError {
     Disk(DiskError),
     /// The manifest at this path is invalid, for this reason.
     Manifest(PathBuf, String),
+    /// The AOF file at this path ends with a footer of this version, which only a later server can read.
+    LaterFooter(PathBuf, u8),
     /// The manifest names a file that does not exist, at this path.
     Missing(PathBuf),
     /// This directory has files of an AOF but no manifest. The string is the name of one file.
@@ -51,7 +53,7 @@ impl PersistError {
             | Self::TornWrite(..)
             | Self::Changed(_) => ErrorKind::Damaged,
             Self::InUse(_) => ErrorKind::Locked,
-            Self::NoLog | Self::NoPersistence => ErrorKind::Unsupported,
+            Self::LaterFooter(..) | Self::NoLog | Self::NoPersistence => ErrorKind::Unsupported,
         }
     }
 }
@@ -69,6 +71,12 @@ impl fmt::Display for PersistError {
             Self::Manifest(path, reason) => {
                 write!(out, "the manifest {} is invalid: {reason}", path.display())
             }
+            Self::LaterFooter(path, version) => write!(
+                out,
+                "{} ends with a footer of the version DVTLEND{version}, which needs a later Dovetail. Start the server that wrote it, \
+                 and shut that down cleanly",
+                path.display()
+            ),
             Self::Missing(path) => {
                 let name = path.file_name().unwrap_or_default().display();
                 let folder = path.parent().unwrap_or(path).display();
