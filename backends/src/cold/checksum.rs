@@ -1,5 +1,6 @@
 //! The checksum at the end of each part of a checkpoint's index: XXH3-64 with seed 0, little-endian.
 
+use dovetail_seam::cold::ColdError;
 use std::fmt;
 use std::io::{self, Read};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -41,6 +42,21 @@ impl<'r> CheckedReader<'r> {
         self.read_exact(&mut bytes).map(|()| bytes)
     }
 
+    /// Reads the first bytes of a part, which must be `magic`. Its last byte is the version.
+    pub(super) fn expect_magic(&mut self, magic: [u8; 8]) -> io::Result<()> {
+        let found = self.array()?;
+        if found == magic {
+            return Ok(());
+        }
+
+        let ([name @ .., version], [found_name @ .., found_version]) = (magic, found);
+        if found_name == name && found_version > version && found_version.is_ascii_digit() {
+            let found = found.escape_ascii().to_string();
+            return Err(io::Error::new(io::ErrorKind::Unsupported, found));
+        }
+        Err(io::Error::other("its version is not valid"))
+    }
+
     pub(super) fn number(&mut self) -> io::Result<u64> {
         self.array().map(u64::from_le_bytes)
     }
@@ -60,4 +76,17 @@ impl Read for CheckedReader<'_> {
         self.checksum.add(&into[..len]);
         Ok(len)
     }
+}
+
+/// The error of a [`CheckedReader`] that has failed to read the index of the `values`.
+pub(super) fn index_error(values: &str, why: io::Error) -> ColdError {
+    // One flipped bit can raise the version too, and the checksum of an unknown layout cannot be verified.
+    let message = if why.kind() == io::ErrorKind::Unsupported {
+        format!(
+            "the index of the {values} has the version {why}: it needs a later Dovetail, or is damaged"
+        )
+    } else {
+        format!("the index of the {values} is damaged: {why}")
+    };
+    ColdError::damaged(message).with_source(why)
 }

@@ -50,13 +50,13 @@ impl ColdValues {
         !self.files.is_empty()
     }
 
-    /// Counts a field of the checkpoint. `None` if it cannot be parsed.
+    /// Counts a field of the checkpoint. Fails if it cannot be parsed.
     fn count_field(
         &mut self,
         field: CheckpointField,
         value: &[u8],
         store: &Inspection,
-    ) -> Option<()> {
+    ) -> Result<(), Unreadable> {
         let in_database = value.split_first_chunk();
         let in_database = in_database.map(|(db, packed)| (u32::from_le_bytes(*db), packed));
 
@@ -71,8 +71,8 @@ impl ColdValues {
                     .extend(handles.map(|bytes| Handle(u32::from_le_bytes(*bytes))));
             }
             CheckpointField::Keys => {
-                let (db, packed) = in_database?;
-                for (name, handle) in handles_of_cold_keys(packed)? {
+                let (db, packed) = in_database.ok_or(BAD_FIELD)?;
+                for (name, handle) in handles_of_cold_keys(packed).ok_or(BAD_FIELD)? {
                     self.keys += 1;
                     if self.note_damage(handle, store) {
                         let (name, pages) = (name.into(), None);
@@ -81,8 +81,8 @@ impl ColdValues {
                 }
             }
             CheckpointField::PagedKey => {
-                let (db, packed) = in_database?;
-                let (name, handles) = pages_of_paged_key(packed)?;
+                let (db, packed) = in_database.ok_or(BAD_FIELD)?;
+                let (name, handles) = pages_of_paged_key(packed).map_err(unreadable)?;
                 self.paged_keys += 1;
                 self.pages += handles.len() as u64;
                 let mut damaged = 0;
@@ -97,7 +97,7 @@ impl ColdValues {
                 }
             }
         }
-        Some(())
+        Ok(())
     }
 
     /// Returns whether a value that a key names is damaged, and not given up yet.
@@ -158,7 +158,7 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
     loop {
         match reader.next().map_err(unreadable)? {
             Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
-                values.count_field(field, value, &store).ok_or(BAD_FIELD)?;
+                values.count_field(field, value, &store)?;
             }
             Event::End(_) => break,
             _ => {}

@@ -99,9 +99,7 @@ impl Lengths {
     /// Reads what a [`LengthsWriter`] has written, and no byte after it. The result is only for [`Self::get`].
     pub(super) fn read(from: &mut dyn Read) -> io::Result<Self> {
         let mut input = CheckedReader::new(from);
-        if input.array()? != MAGIC {
-            return Err(io::Error::other("its version is not valid"));
-        }
+        input.expect_magic(MAGIC)?;
         let mut table = Self::default();
         for _ in 0..input.number()? {
             let mut chunk = None;

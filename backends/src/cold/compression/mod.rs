@@ -13,6 +13,7 @@ mod lengths;
 #[cfg(test)]
 mod tests;
 
+use super::checksum::index_error;
 use crate::compression::{HAS_ZSTD, NO_ZSTD};
 use backoff::Backoff;
 use codec::Codecs;
@@ -114,10 +115,7 @@ impl Coder {
 
 /// Reads the part of an index that precedes the part of the inner store.
 fn read_table(index: &mut dyn Read) -> ColdResult<Lengths> {
-    Lengths::read(index).map_err(|why| {
-        let message = format!("the index of the compressed values is damaged: {why}");
-        ColdError::damaged(message).with_source(why)
-    })
+    Lengths::read(index).map_err(|why| index_error("compressed values", why))
 }
 
 /// Like [`read_table`], for a caller that decompresses nothing.

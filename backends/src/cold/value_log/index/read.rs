@@ -11,7 +11,7 @@ use super::super::reads::Contents;
 use super::super::record::{self, Identity};
 use super::super::sizes::LogSizes;
 use super::MAGIC;
-use crate::cold::checksum::CheckedReader;
+use crate::cold::checksum::{CheckedReader, index_error};
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,16 +78,14 @@ impl Index {
             carried: Vec::new(),
         };
         let read = index.read_parts(CheckedReader::new(from), pool);
-        read.map(|()| index).map_err(|why| {
-            let message = format!("the index of the cold values is damaged: {why}");
-            ColdError::damaged(message).with_source(why)
-        })
+        read.map(|()| index)
+            .map_err(|why| index_error("cold values", why))
     }
 
     /// Reads and validates the parts of an index: its header, the files, the buffers that it carries,
     /// the place of each handle, and the checksum.
     fn read_parts(&mut self, mut input: CheckedReader<'_>, pool: &mut Pool) -> io::Result<()> {
-        ensure(input.array()? == MAGIC, "its version")?;
+        input.expect_magic(MAGIC)?;
         let [files, carried, handles] = [input.number()?, input.number()?, input.number()?];
 
         for _ in 0..files {

@@ -227,9 +227,16 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl<'b> PagedKey<'b> {
-    /// Parses the output of [`pack_paged_key`]. `None` if the bytes are damaged or of another
-    /// version.
-    fn unpack(mut bytes: &'b [u8]) -> Option<Self> {
+    /// Parses the output of [`pack_paged_key`].
+    fn unpack(bytes: &'b [u8]) -> Result<Self, ColdKeyError> {
+        match bytes.first() {
+            Some(&version) if version > VERSION => Err(ColdKeyError::LaterVersion(version)),
+            _ => Self::parse(bytes).ok_or(ColdKeyError::Damaged),
+        }
+    }
+
+    /// `None` if the bytes are damaged.
+    fn parse(mut bytes: &'b [u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let [VERSION, first] = take(bytes)? else {
             return None;
@@ -293,10 +300,11 @@ impl<'b> Listed<'b> {
     }
 }
 
-/// The key and the handles of the pages and deltas in a field `cold-paged-key`. `packed` is what follows the number of the database. `None` if
-/// the bytes are damaged.
-#[must_use]
-pub fn pages_of_paged_key(packed: &[u8]) -> Option<(&[u8], Vec<Handle>)> {
+/// The key and the handles of the pages and deltas in a field `cold-paged-key`. `packed` is what follows the number of the database.
+///
+/// # Errors
+/// If the bytes are damaged, or have a later version.
+pub fn pages_of_paged_key(packed: &[u8]) -> Result<(&[u8], Vec<Handle>), ColdKeyError> {
     let key = PagedKey::unpack(packed)?;
     let mut handles = Vec::new();
     for page in &key.pages {
@@ -308,7 +316,7 @@ pub fn pages_of_paged_key(packed: &[u8]) -> Option<(&[u8], Vec<Handle>)> {
             Listed::Inline { .. } => {}
         }
     }
-    Some((key.name, handles))
+    Ok((key.name, handles))
 }
 
 impl From<Damaged> for ColdKeyError {
@@ -407,7 +415,7 @@ impl TieredKeyspace<'_> {
         usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
-        let saved = PagedKey::unpack(packed).ok_or(ColdKeyError::Damaged)?;
+        let saved = PagedKey::unpack(packed)?;
         let mut counts = LoadCounts::default();
 
         let pages = saved.pages.into_iter().map(|page| page.load(tier, claims));

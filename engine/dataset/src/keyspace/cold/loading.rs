@@ -30,6 +30,8 @@ const KEYS_PER_GROUP: usize = 32;
 pub enum ColdKeyError {
     /// The bytes are not a valid cold key.
     Damaged,
+    /// The directory of a paged value has this version, which only a later program can read.
+    LaterVersion(u8),
     /// The database has the key already.
     Duplicate,
     /// The store has no unclaimed value with the handle of the key.
@@ -55,6 +57,10 @@ impl fmt::Display for ColdKeyError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Damaged => out.write_str("a cold key is damaged"),
+            Self::LaterVersion(version) => write!(
+                out,
+                "the pages of a value have the version {version}, which needs a later Dovetail"
+            ),
             Self::Duplicate => out.write_str("a key occurs twice in the same database"),
             Self::NoValue => out.write_str("the store has no value for a cold key"),
             Self::NoRoom => {
