@@ -49,10 +49,12 @@ impl Machine {
     /// Boots the machine `db1`, `db2` or `db3`. `prepare.sh` says what it has.
     pub(crate) fn boot(number: u8) -> Result<Self> {
         let sources = Path::new(SOURCES);
-        let server = subject()?;
-        let old_server = env::var_os("DOVETAIL_OLD_SERVER").map_or(server.clone(), Into::into);
+        let old_server = match env::var_os("DOVETAIL_OLD_SERVER") {
+            Some(path) => path.into(),
+            None => installed_for_guides("previous-release")?.join("dovetail-server"),
+        };
         let shared = [
-            (server, "new/dovetail-server"),
+            (subject()?, "new/dovetail-server"),
             (checker()?, "new/dovetail-check"),
             (old_server, "old/dovetail-server"),
             (sources.join("../server/packaging/debian"), "packaging"),

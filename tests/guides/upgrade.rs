@@ -1,4 +1,4 @@
-//! Follows `upgrade.md` while a client writes. The old version is `DOVETAIL_OLD_SERVER`, or else the server under test.
+//! Follows `upgrade.md` while a client writes. The old version is the previous release, or else `DOVETAIL_OLD_SERVER`.
 
 use anyhow::{Result, ensure};
 

@@ -24,6 +24,7 @@ mod replay;
 mod seeding;
 mod soak;
 mod startup;
+mod stored;
 mod tiered_kill;
 mod tiering;
 mod truncated_log;

@@ -1,10 +1,12 @@
-//! `cargo x setup --guides`: installs the Debian in which the suite `guides` follows the operations guides, and an S3 service.
+//! `cargo x setup --guides`: installs the Debian in which the suite `guides` follows the operations guides, an S3 service,
+//! and the previous release.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::previous_release;
 use crate::programs::renew;
 use crate::setup::{self, conda_install, start_afresh};
 use crate::workspace::{Workspace, is_root, output_of, program, require};
@@ -51,6 +53,7 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
         renew(&folder.join(name), &[&package], "", install)
             .with_context(|| format!("{name}, which needs `micromamba`"))?;
     }
+    previous_release::install(&folder.join("previous-release"))?;
     renew(&folder.join("debian"), DEBIAN, INSTALL, unpack_debian)
 }
 

@@ -27,6 +27,7 @@ mod peers;
 mod peers_with_modules;
 mod portable;
 mod power_cut;
+mod previous_release;
 mod programs;
 mod python;
 mod redis;
@@ -90,7 +91,7 @@ enum Task {
         /// Install Kafka's tools, Flink and Pathway instead, for the suite `kafka`. This downloads about 1 GB.
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
-        /// Install a Debian with Redis and Valkey, and an S3 service instead, for the suite `guides`. This needs root.
+        /// Install a Debian with Redis and Valkey, an S3 service and the previous release instead, for the suite `guides`. This needs root.
         #[arg(long, conflicts_with_all = ["programs", "kafka"])]
         guides: bool,
         /// Install Spring Boot, Redisson, Jedis, Go and its clients instead, for `client-suites failover`.
