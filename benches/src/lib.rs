@@ -22,6 +22,7 @@ mod round;
 mod server;
 mod sweep;
 mod trace;
+mod version;
 
 use std::io::Write as _;
 use std::process::ExitCode;

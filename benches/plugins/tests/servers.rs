@@ -119,7 +119,15 @@ fn remote_server_is_left_as_it_was_and_its_password_is_not_shown() {
     let url = format!("far=rediss://default:{PASSWORD}@localhost:{port}/2");
     let [cert, key] = ["client.crt", "client.key"].map(|name| certificates.text(name));
     let options = [
-        "--remote", &url, "--cacert", &ca, "--cert", &cert, "--key", &key,
+        "--remote",
+        &url,
+        "--cacert",
+        &ca,
+        "--cert",
+        &cert,
+        "--key",
+        &key,
+        "--flushall",
     ];
     let output = requests("hz=20,30", &options);
     assert_measured(&output, &["far-20", "far-30"]);
@@ -131,24 +139,5 @@ fn remote_server_is_left_as_it_was_and_its_password_is_not_shown() {
         .expect("CONFIG GET hz", "*2\r\n$2\r\nhz\r\n$2\r\n11\r\n")
         .unwrap();
     client.expect("SELECT 2", "+OK\r\n").unwrap();
-    client.expect("DBSIZE", ":0\r\n").unwrap();
-}
-
-#[test]
-fn remote_server_keeps_its_keys_unless_the_user_allows_flushing() {
-    let (server, mut client) = start(&[]);
-    client.expect("SELECT 5", "+OK\r\n").unwrap();
-    client.expect("SET mine 1", "+OK\r\n").unwrap();
-    let remote = format!(
-        "--remote far=redis://:{PASSWORD}@127.0.0.1:{}",
-        server.port()
-    );
-    let output = requests(&remote, &[]);
-    assert!(
-        output.contains("far: it is not empty (keys: 1)"),
-        "{output}"
-    );
-    client.expect("DBSIZE", ":1\r\n").unwrap();
-    assert_measured(&requests(&remote, &["--flushall"]), &["far"]);
     client.expect("DBSIZE", ":0\r\n").unwrap();
 }

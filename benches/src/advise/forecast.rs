@@ -52,6 +52,8 @@ const MISFIT_MAX: f64 = 5.0;
 const UPDATES_MAX: f64 = 1.0 / 3.0;
 /// What the idle times get wrong, because the server's LRU is approximate and its clock is coarse.
 const IDLE_ERROR: f64 = 1.5;
+/// If more than this share of the keys expires during the observation, the idle times predict nothing.
+const EXPIRING_MAX: f64 = 0.5;
 /// A difference between two miss ratios matters if it is at least this large, and at least [`RELATIVE_GAIN`] of them.
 const LEAST_GAIN: f64 = 0.1;
 const RELATIVE_GAIN: f64 = 0.03;
@@ -567,15 +569,20 @@ impl<'a> Model<'a> {
                 && let Some((share, margin)) =
                     idle::missing_share(residents, self.room(index), used_bytes)
             {
+                for curve in &mut *curves {
+                    curve.misses[index] = None;
+                }
+                if expiring > EXPIRING_MAX {
+                    size.certainty = Certainty::TooShort;
+                    continue;
+                }
+
                 let added = unexpired * share * first_hits + fills(index)? - fills(PRESENT)?;
                 let sampling = (margin * first_hits).hypot(2.0 * share * first_hits.sqrt());
                 // A smaller cache has stored some of the expiring keys again, and nothing shows their later expire times.
                 let expired = expiring * share * first_hits;
                 size.certainty =
                     Certainty::Within(IDLE_ERROR.hypot(percent * sampling.hypot(expired)));
-                for curve in &mut curves[1..] {
-                    curve.misses[index] = None;
-                }
                 curves[0].misses[index] = Some((present + percent * added).clamp(0.0, 100.0));
             }
         }

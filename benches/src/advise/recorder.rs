@@ -22,7 +22,7 @@ use super::cache::{Database, ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of, with_remedy};
 use crate::load::recorded::{
-    Directives, LargeKey, MEMBERS, Mark, RECORDER, RecordedServer, Totals, is_message,
+    Directives, LargeKey, MEMBERS, Mark, Memory, RECORDER, RecordedServer, Totals, is_message,
     is_subscription,
 };
 use crate::load::{Client, Endpoint, Fields};
@@ -232,12 +232,14 @@ impl Inventory {
                 .integer("connected_clients")?
                 .saturating_sub(OWN_CONNECTIONS),
             directives,
-            databases: databases(info).iter().map(|db| db.number).collect(),
+            databases: Some(databases(info).iter().map(|db| db.number).collect()),
             is_shard: info.field("cluster_enabled") == Some("1"),
             is_replica: info.field("role") == Some("slave"),
             large_keys: self.large,
-            ordinary_bytes,
-            large_bytes: self.large_bytes.max(unexplained),
+            stated_memory: Some(Memory {
+                ordinary_bytes,
+                large_bytes: self.large_bytes.max(unexplained),
+            }),
         })
     }
 }
@@ -610,10 +612,10 @@ fn print_gaps(server: &RecordedServer) {
             server.unseen_keys()
         ));
     }
-    if server.large_bytes > 0 {
+    if let Some(memory) = server.memory().filter(|memory| memory.large_bytes > 0) {
         print_text(&format!(
             "About {} MB are in large keys, or not explained by the sample. They count only by their size.",
-            number(server.large_bytes as f64 / 1e6)
+            number(memory.large_bytes as f64 / 1e6)
         ));
     }
     server.blind_spots().for_each(print_text);

@@ -313,18 +313,25 @@ fn idle_times_predict_smaller_sizes_without_a_warm_up() {
 }
 
 #[test]
-fn keys_that_expire_early_cost_a_smaller_cache_nothing() {
+fn keys_that_expire_early_cost_a_smaller_cache_less_and_most_of_them_leave_it_unknown() {
     let traffic = Traffic::skewed(40_000, 50_000, 2000);
-    let added_misses = |lifetime| {
+    let added_misses = |expiring_tenths| {
         let mut observation = traffic.observe(10_000, 1);
-        let residents = traffic.residents(10_000).into_iter();
-        observation.residents = residents.map(|key| Resident { lifetime, ..key }).collect();
+        observation.residents = traffic.residents(10_000);
+        for keys in observation.residents.chunks_mut(10) {
+            for key in keys.iter_mut().take(expiring_tenths) {
+                key.lifetime = 0.5;
+            }
+        }
         let forecast = forecast::of(cache(10_000, &[]), &observation).unwrap();
         let misses = &forecast.curves[0].misses;
-        misses[1].unwrap() - misses[PRESENT].unwrap()
+        Some(misses[1]? - misses[PRESENT].unwrap())
     };
-    assert!(added_misses(1.0) > 10.0);
-    assert!(added_misses(0.5) < 0.5);
+    let without_expiry = added_misses(0).unwrap();
+    assert!(without_expiry > 10.0);
+    // The keys have 80 % of the time to live, but only 60 % of it in the second half.
+    assert!((added_misses(4).unwrap() / without_expiry - 0.75).abs() < 0.02);
+    assert_eq!(added_misses(6), None);
 }
 
 #[test]

@@ -106,16 +106,11 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
-/// Returns a server with the data that the workload needs. Each replay of a recording gets a new one.
+/// Returns a server with the data that the workload needs.
 pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
-    let reusable = if workload.recording().is_none() {
-        earlier
-    } else {
-        // The earlier server stops before the new one starts.
-        drop(earlier);
-        None
-    };
+    // An earlier server that does not fit stops before the new one starts.
+    let reusable = earlier.filter(|earlier| workload.can_follow(&earlier.workload));
     let ((server, replicas), written) = match reusable {
         Some(earlier) => ((earlier.server, earlier.replicas), earlier.written),
         None => (start(trial)?, Vec::new()),
@@ -156,6 +151,9 @@ impl Filled {
             let mean = ValueSizes::of(scenario).mean();
             return self.server.client()?.repeat_command(1, SET, mean);
         }
+
+        let command = scenario.text_of("workload").split_whitespace();
+        self.server.endpoint.configured.note(command);
 
         let mut times = Times::Keys;
         match self.workload.traffic {

@@ -29,7 +29,8 @@ use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::Round;
 use crate::server::variants;
-use crate::server::{Kind, Originals, Pinning, System, Testbed};
+use crate::server::{Kind, Originals, Pinning, System, Testbed, ensure_all_restored};
+use crate::version;
 
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
 #[derive(Debug)]
@@ -49,12 +50,17 @@ struct Job {
 
 /// Measures, joins recorded runs, writes the files, and prints the tables.
 ///
-/// Fails if a recorded run cannot be compared with this one, a server is replaced meanwhile, nothing could be measured, or
-/// a round of the only section fails. Other errors are shown in the tables and on the page.
+/// Fails if a recorded run cannot be compared with this one, a server is replaced meanwhile, nothing could be measured, a
+/// round of the only section fails, or a remote server is not restored. Other errors are shown in the tables and on the page.
 pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let texts = args.params.iter().map(String::as_str);
     let (files, texts): (Vec<&str>, Vec<&str>) =
         texts.partition(|text| text.ends_with(".json") && !text.contains('='));
+    if let Some(path) = args.json.as_deref().filter(|path| path.is_file()) {
+        // A file that cannot be read may still be replaced.
+        let earlier = fs::read(path).unwrap_or_default();
+        version::ensure_known(&earlier).with_context(|| path.display().to_string())?;
+    }
     if let Some(folder) = &args.export {
         fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     }
@@ -100,7 +106,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         let folder = folder.display();
         print_text(&format!("written: charts and tables in {folder}"));
     }
-    Ok(())
+    ensure_all_restored()
 }
 
 /// Prints a text that is no result. One of the four comparisons only logs it, so that its screen stands alone.
@@ -190,6 +196,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         jobs.push(Job::new(args, invocation, &servers)?);
     }
     effect::check(args, &jobs)?;
+    args.programs.remotes.ensure_consent()?;
     print_aside(&record, &overview::about(&record).join("\n"));
     for (job, section) in jobs.iter().zip(&mut record.sections) {
         section.limits = job.limits();

@@ -9,11 +9,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_testkit::Value;
 use dovetail_testkit::value::request;
 
+use super::configured::Configured;
 use super::endpoint::Endpoint;
 use super::replies::{ReplyCounts, Scanner};
 use super::request::Request;
 use super::router::Router;
 use super::sizes::ValueSizes;
+use crate::compare::interrupt;
 
 /// When it fills a server, the client sends this many bytes of requests before it reads the replies. The replies
 /// must fit into the socket buffers meanwhile.
@@ -48,6 +50,7 @@ pub(crate) struct Client {
     /// In a cluster, the node of each request that is not answered yet; `None` for all nodes.
     awaited: VecDeque<Option<usize>>,
     scanner: Scanner,
+    configured: Configured,
 }
 
 impl Client {
@@ -59,11 +62,13 @@ impl Client {
             router: Router::of(&endpoint)?,
             awaited: VecDeque::new(),
             scanner: Scanner::default(),
+            configured: endpoint.configured,
         })
     }
 
     /// Sends one command and reads its reply, which may be an error.
     pub(crate) fn ask(&mut self, args: &[&str]) -> Result<Value> {
+        self.configured.note(args);
         self.send_requests(&request(args))?;
         self.answer()
     }
@@ -222,6 +227,7 @@ impl Client {
         sizes: impl Into<ValueSizes>,
     ) -> Result<()> {
         let request = Request::parse(command, sizes)?;
+        self.configured.note(command.split_whitespace());
         self.send_each(times, |number, out| request.write_numbered(number, out))
     }
 
@@ -262,6 +268,7 @@ impl Client {
             if requests == 0 {
                 return Ok(());
             }
+            interrupt::ensure_none()?;
             self.send_requests(&chunk)?;
             in_flight = requests;
         }

@@ -16,6 +16,7 @@ use rustls::ClientConnection;
 use super::endpoint::{Endpoint, login_failure};
 use super::replies::{ReplyCounts, Scanner};
 use super::router::{InOrder, Router};
+use crate::compare::interrupt;
 
 /// A load fails if the server sends nothing for this long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -199,6 +200,7 @@ impl Connections {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
+        interrupt::ensure_none()?;
         Ok(self.poller.wait(Some(timeout))?)
     }
 

@@ -10,6 +10,8 @@ use dovetail_testkit::Client as Connection;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
+use super::configured::Configured;
+
 /// How long a blocking connection waits for the server to accept it, and for a reply.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,6 +25,8 @@ pub(crate) struct Endpoint {
     pub(crate) owners: Arc<[usize]>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) login: Login,
+    /// [`super::Client`] notes single commands and repeated ones here. Who sends a command in another way must note it.
+    pub(crate) configured: Configured,
 }
 
 #[derive(Clone, Debug)]
@@ -85,6 +89,7 @@ impl From<SocketAddr> for Endpoint {
             owners: Arc::default(),
             tls: None,
             login: Login::default(),
+            configured: Configured::default(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The clients: requests, key selection, connections and counting of replies.
 
 mod client;
+mod configured;
 mod connections;
 mod counted;
 pub(crate) mod documents;
@@ -24,6 +25,7 @@ mod writers;
 mod ycsb;
 
 pub(crate) use self::client::{Client, Fields, SET, texts};
+pub(crate) use self::configured::Configured;
 pub(crate) use self::counted::CountedLoad;
 pub(crate) use self::endpoint::{CONNECT_TIMEOUT, Endpoint, Login, Node};
 pub(crate) use self::generator::{Generator, Limit, Outcome, Source, WARM_UP};

@@ -111,7 +111,7 @@ const GEO_POINTS: Preloads = &[(
     "GEOADD points __rand:180000000__e-6 __rand:85000000__e-6 member:__key__",
     Times::Fixed(1_000_000),
 )];
-/// Sets `maxmemory`, and writes more keys than fit. The server keeps this limit for the rest of the round.
+/// Sets `maxmemory`, and writes more keys than fit.
 const FULL: Preloads = &[
     (
         "CONFIG SET maxmemory 200mb maxmemory-policy allkeys-lru",
@@ -289,6 +289,15 @@ impl Workload {
         }
     }
 
+    /// Whether it can use the server of an `earlier` workload. A replay needs a new one, and other directives would change its cost.
+    pub(crate) fn can_follow(&self, earlier: &Self) -> bool {
+        let leaves_directives = earlier
+            .preloads
+            .iter()
+            .any(|preload| preload.0.starts_with("CONFIG ") && !self.preloads.contains(preload));
+        self.recording().is_none() && !leaves_directives
+    }
+
     /// Whether the null responder knows the replies to all its requests.
     pub(crate) fn suits_null_responder(&self) -> bool {
         let mut names = self.mix.iter().map(|share| share.0.command_name());
@@ -412,6 +421,14 @@ pub(crate) fn obeys(scenario: &Scenario, param: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_evicting_workload_follows_one_on_the_same_server() {
+        let [get, evicting] =
+            ["get", "set-evicting"].map(|name| Workload::parse(name, 16).unwrap());
+        assert!(get.can_follow(&get) && evicting.can_follow(&evicting));
+        assert!(!get.can_follow(&evicting));
+    }
 
     #[test]
     fn mix_of_commands_is_accepted_as_a_workload() {

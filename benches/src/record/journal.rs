@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{Record, Section};
+use crate::version;
 
 /// The last line of the journal of a sweep that has run to its end.
 const END: &[u8] = b"\"end\"\n";
@@ -98,6 +99,7 @@ impl Journal {
         let mut reader = BufReader::new(&self.file);
         let mut line = Vec::new();
         reader.read_until(b'\n', &mut line)?;
+        version::ensure_known(&line)?;
         let Some(found) = parsed::<Header>(&line) else {
             return Ok(0);
         };

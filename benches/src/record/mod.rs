@@ -26,6 +26,7 @@ use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::{read_text, write_text};
 use crate::server::SystemVersion;
 use crate::trace::TraceStats;
+use crate::version;
 
 const UNOPTIMIZED: &str =
     "Measured with an unoptimized build, so the timings are not meaningful. Build with --release.";
@@ -95,7 +96,9 @@ pub(crate) struct Section {
 impl Record {
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
         let context = || format!("{} is not a result file of --json", path.display());
-        let mut record: Self = serde_json::from_str(&read_text(path)?).with_context(context)?;
+        let text = read_text(path)?;
+        version::ensure_known(text.as_bytes()).with_context(|| path.display().to_string())?;
+        let mut record: Self = serde_json::from_str(&text).with_context(context)?;
         record
             .sections
             .iter_mut()

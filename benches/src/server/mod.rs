@@ -13,6 +13,7 @@ mod testbed;
 pub(crate) mod tls;
 pub(crate) mod variants;
 
+pub(crate) use self::lease::{Lease, TAKEOVER, ensure_all_restored};
 pub(crate) use self::process::Server;
 pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
 pub(crate) use self::remote::{Remote, TlsFiles};

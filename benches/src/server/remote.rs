@@ -14,8 +14,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 
 use super::cluster::SlotMap;
+use super::lease::TAKEOVER;
 use super::systems::{Kind, System};
-use crate::load::{CONNECT_TIMEOUT, Client, Endpoint, Login, Node};
+use crate::load::{CONNECT_TIMEOUT, Client, Configured, Endpoint, Login, Node};
 use crate::parameters::is_plain_name;
 
 const FORM: &str = "redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DB]";
@@ -31,7 +32,8 @@ pub(crate) struct Remotes {
     /// are measured only if `server=` names them
     #[arg(long = "remote", value_name = "NAME=URL")]
     urls: Vec<String>,
-    /// Allow a remote server that is not empty. This deletes ALL keys in all its databases
+    /// Consent to what --remote does: it deletes ALL keys and search indexes of the server, in all its databases, and changes
+    /// its settings while it runs
     #[arg(long, requires = "urls")]
     flushall: bool,
     #[command(flatten)]
@@ -66,6 +68,15 @@ impl Remotes {
         !self.urls.is_empty()
     }
 
+    /// Fails unless the user has given up the remote servers. One without keys may still be in use, as an idle job queue is.
+    pub(crate) fn ensure_consent(&self) -> Result<()> {
+        ensure!(
+            self.flushall || !self.are_given(),
+            "--remote {TAKEOVER}. If nothing else uses that server, add --flushall"
+        );
+        Ok(())
+    }
+
     /// The systems that `--remote` names. A password that a URL lacks comes from the environment.
     pub(crate) fn systems(&self) -> Result<Vec<System>> {
         let mut systems: Vec<System> = Vec::new();
@@ -78,9 +89,8 @@ impl Remotes {
 
             let variable = name.to_ascii_uppercase().replace(['-', '.'], "_");
             let variable = format!("DOVETAIL_PASSWORD_{variable}");
-            let mut remote = Remote::of_url(url, &variable, &self.files)
+            let remote = Remote::of_url(url, &variable, &self.files)
                 .with_context(|| format!("--remote {name}"))?;
-            remote.may_flush = self.flushall;
             let mut system = System::new(name, Kind::Peer, []);
             system.remarks.push(format!(
                 "{name} is a remote server with its own machine and configuration; its CPU time is what its INFO reports"
@@ -131,8 +141,6 @@ pub(crate) struct Remote {
     pub(super) is_tls: bool,
     login: Login,
     files: TlsFiles,
-    /// Whether keys that were there before may be deleted.
-    pub(super) may_flush: bool,
 }
 
 impl Remote {
@@ -188,7 +196,6 @@ impl Remote {
                 database,
             },
             files: TlsFiles::default(),
-            may_flush: false,
         })
     }
 
@@ -199,6 +206,7 @@ impl Remote {
             owners: Arc::default(),
             tls: self.is_tls.then(|| self.files.config()).transpose()?,
             login: self.login.clone(),
+            configured: Configured::default(),
         })
     }
 

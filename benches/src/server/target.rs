@@ -55,7 +55,7 @@ impl Target {
 
     fn borrow(system: &System, remote: &Remote, testbed: &Testbed) -> Result<Self> {
         let endpoint = remote.endpoint()?;
-        let lease = Lease::acquire(&endpoint, &system.options, remote.may_flush)?;
+        let lease = Lease::acquire(&endpoint, &system.options)?;
         let mut version = Client::connect(&endpoint)?.product_version();
         if !endpoint.owners.is_empty() {
             version += &format!(", cluster of {} primaries", endpoint.nodes.len());

@@ -12,6 +12,7 @@ use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
 use super::application::{Action, Application, Step};
+use crate::compare::interrupt;
 use crate::load::{Client, ReplyCounts, key_name, value};
 use crate::record::ReplyLog;
 
@@ -98,6 +99,7 @@ impl<'a> CacheLoad<'a> {
                 selects.push(self.select(step.key, &mut requests));
                 self.encode(step, &mut requests);
             }
+            interrupt::ensure_none()?;
             await_time(due);
             let sent = Instant::now();
             self.client.send_requests(&requests)?;

@@ -27,14 +27,14 @@ use super::miss_ratio::{
     warm_up_of,
 };
 use super::replay::WORKLOAD;
-use crate::load::Client;
+use crate::load::{Client, Endpoint};
 use crate::measure::Process;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, number, owned, values_of};
 use crate::plugins;
 use crate::record::row::ALL_MISSED;
 use crate::record::{Row, add_new, distinct};
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, System};
+use crate::server::{Kind, Lease, System, TAKEOVER};
 use crate::sweep::{self, Variant};
 use crate::trace::Trace;
 
@@ -92,10 +92,10 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text(
             "live",
             "",
-            "running servers, as [NAME=]HOST:PORT; their keys are deleted",
+            "running servers, as [NAME=]HOST:PORT; they need flush=yes",
         )
         .with_role(Role::List),
-        Parameter::switch("flush", "allow a running server that has keys"),
+        Parameter::switch("flush", "allow deleting all keys of the running servers, and changing their settings"),
         WARM_UP,
         TRACES,
         FORMAT,
@@ -169,6 +169,11 @@ const SPEED: &str = "speed";
 /// Measures in three passes: the memory that the keys need without a limit, the highest rate of
 /// each server, and then each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
+    ensure!(
+        values_of(&round.params, "live").is_empty() || values_of(&round.params, "flush") == ["yes"],
+        "live= {TAKEOVER}. If nothing else uses that server, add flush=yes"
+    );
+
     let traces = load_reads(round)?;
     let trace_of = |scenario: &Scenario| {
         traces
@@ -480,8 +485,7 @@ fn running_server(text: &str) -> System {
     system
 }
 
-/// Runs `work` with an empty server, and with its process if that is on this machine. The settings of a running server are
-/// restored even after an error.
+/// Runs `work` with an empty server, and with its process if that is on this machine.
 fn with_cache(
     trial: Trial<'_>,
     work: impl FnOnce(&mut Client, Option<Process>) -> Result<()>,
@@ -493,12 +497,9 @@ fn with_cache(
 
     let found = addr.to_socket_addrs().into_iter().flatten().next();
     let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
-    let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-    let keys = client.keys_in_all_databases()?;
-    ensure!(
-        keys == 0 || trial.scenario.text_of("flush") == "yes",
-        "it has {keys} keys, which would be deleted; flush=yes allows this"
-    );
+    let endpoint = Endpoint::from(addr);
+    let _lease = Lease::acquire(&endpoint, &[])?;
+    let mut client = Client::connect(&endpoint)?;
 
     // A process ID means something only on this machine.
     let process = match client.info("server")?.integer("process_id") {
@@ -508,22 +509,7 @@ fn with_cache(
     let name = &trial.system.name;
     let version = client.product_version();
     trial.testbed.note_version(name, &version, process);
-
-    let mut settings = Vec::new();
-    for name in ["maxmemory", "maxmemory-policy"] {
-        match client.call(&["CONFIG", "GET", name])?.elements() {
-            [_, value] => settings.push((name, value.text())),
-            other => bail!("CONFIG GET {name}: {other:?}"),
-        }
-    }
-
-    client.call(&["FLUSHALL"])?;
-    let result = work(&mut client, process);
-    let restored = client.call(&["FLUSHALL"]).and_then(|_| {
-        let restore = |(name, value): (&str, String)| client.configure(name, &value);
-        settings.into_iter().try_for_each(restore)
-    });
-    result.and(restored)
+    work(&mut client, process)
 }
 
 /// Writes the working set with `maxmemory 0`, and records how much `used_memory` grows.
@@ -771,9 +757,6 @@ fn put_entries(client: &mut Client, answered: &Answered, row: &mut Row) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
-
     use super::*;
     use crate::server::Testbed;
 
@@ -829,26 +812,5 @@ mod tests {
         for bad in ["x=", "127.0.0.1", "x=127.0.0.1:port"] {
             assert!(error_with(bad).contains("HOST:PORT"), "{bad}");
         }
-    }
-
-    #[test]
-    fn running_server_with_keys_in_any_database_is_not_flushed() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let addr = listener.local_addr().unwrap().to_string();
-        let server = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            stream
-                .write_all(b"$22\r\ndb3:keys=5,expires=0\r\n\r\n:0\r\n")
-                .unwrap();
-            let mut asked = String::new();
-            stream.read_to_string(&mut asked).unwrap();
-            asked
-        });
-        let error = error_with(&addr);
-        assert!(
-            error.contains("has 5 keys") && error.contains("flush=yes"),
-            "{error}"
-        );
-        assert!(server.join().unwrap().ends_with("DBSIZE\r\n"));
     }
 }

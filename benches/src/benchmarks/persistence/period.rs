@@ -282,7 +282,11 @@ impl MissingData {
         const ORDINARY_PER_LARGE_MIN: u64 = 3;
 
         let server = &recording.server;
-        let large_bytes = server.large_bytes;
+        let Some(memory) = server.memory() else {
+            row.note(NO_DATASET);
+            return Self::NONE;
+        };
+        let large_bytes = memory.large_bytes;
         if recording.left_out.is_none() || (server.left_out > 0 && keys == 0) {
             row.note(NO_DATASET);
             return Self {
@@ -294,7 +298,7 @@ impl MissingData {
         let at_end = recording.final_keys().unwrap_or(0);
         let at_end = at_end.saturating_sub(server.large_keys.len() as u64);
         let factor = at_end.max(keys + server.unseen_keys()).max(1) as f64 / keys.max(1) as f64;
-        if ORDINARY_PER_LARGE_MIN * large_bytes > server.ordinary_bytes {
+        if ORDINARY_PER_LARGE_MIN * large_bytes > memory.ordinary_bytes {
             row.note(NO_DATASET);
         } else if factor > NOTABLE {
             row.note(SCALED_SAVE);

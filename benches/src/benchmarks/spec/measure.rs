@@ -56,6 +56,9 @@ pub(super) fn start_filled(
         let write = |number, out: &mut _| streams.write_next(number as usize % connections, out);
         client.send_each(u32::try_from(requests)?, write)?;
     }
+    for command in &dataset.init {
+        server.endpoint.configured.note(command);
+    }
     let write = |number, out: &mut _| write_request(&dataset.init[number as usize], out);
     client.send_each(u32::try_from(dataset.init.len())?, write)?;
 
@@ -129,6 +132,9 @@ impl<'a> Runner<'a> {
             !load.follows_cursor || server.endpoint.nodes.len() == 1,
             "a cursor is not valid on all nodes of a cluster"
         );
+        for command in &load.commands {
+            server.endpoint.configured.note(&command.args);
+        }
         Ok(Self {
             server,
             load,

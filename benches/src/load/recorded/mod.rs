@@ -1,10 +1,11 @@
 //! A recording of `MONITOR`, as a list of steps that leave the same data behind at any speed.
 //!
 //! Invariants: 1. two steps that use the same key run in their recorded order, unless both only read; 2. what the clock did in the
-//! original, to keys with a TTL and to blocked clients, is a step too; 3. what cannot be replayed is counted by name.
+//! original, to keys with a TTL and to blocked clients, is replayed too; 3. what cannot be replayed is counted by name.
 //! Not here: making a recording, which is in `advise/recorder.rs`.
 
 mod command;
+mod expired;
 mod plan;
 mod reader;
 mod replay;
@@ -18,12 +19,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use dovetail_base::DbIndex;
+use dovetail_engine::core::KeyAccess;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::command::{is_message, is_subscription};
 pub(crate) use self::plan::Plan;
 pub(crate) use self::replay::{Replay, Replayed};
 use crate::report::number;
+use crate::trace::monitor::Line;
 
 /// The client of the lines that `record` adds to those of MONITOR: copies of keys, and marks.
 pub(crate) const RECORDER: &str = "recorder";
@@ -56,12 +61,19 @@ pub(crate) enum Mark {
     End(Totals),
 }
 
+impl Mark {
+    pub(crate) fn in_line(line: &Line) -> Result<Option<Self>> {
+        let mark = line.mark().map(serde_json::from_slice).transpose();
+        mark.context("it has an unknown mark")
+    }
+}
+
 /// The values of some directives, by their names.
 pub(crate) type Directives = BTreeMap<String, String>;
 /// For this directive, [`Directives`] have the number of addresses instead of the value.
 pub(crate) const MEMBERS: &str = "quorum-members";
 
-/// The recorded server at the start of the measured part.
+/// The recorded server at the start of the measured part. The oldest files have only `left_out` and `connections`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RecordedServer {
@@ -72,12 +84,19 @@ pub(crate) struct RecordedServer {
     /// The directives that the four comparisons give advice on, as far as the server has and shows them.
     pub(crate) directives: Directives,
     /// The databases that have keys.
-    pub(crate) databases: Vec<u32>,
+    pub(crate) databases: Option<Vec<u32>>,
     pub(crate) is_shard: bool,
     pub(crate) is_replica: bool,
     /// Keys that were too large to copy. They count in `left_out` too.
     pub(crate) large_keys: Vec<LargeKey>,
-    /// The memory of the keys for which the copies are a sample, and of those that are much larger.
+    /// `None` if the file does not say. Use [`Self::memory`].
+    #[serde(flatten)]
+    pub(crate) stated_memory: Option<Memory>,
+}
+
+/// The memory of the keys for which the copies are a sample, and of those that are much larger.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Memory {
     pub(crate) ordinary_bytes: u64,
     pub(crate) large_bytes: u64,
 }
@@ -91,7 +110,19 @@ pub(crate) struct LargeKey {
     pub(crate) ttl_ms: u32,
 }
 
+impl LargeKey {
+    pub(crate) fn id(&self) -> u64 {
+        KeyAccess::id_of(DbIndex(self.db), xxh3_64(&self.name))
+    }
+}
+
 impl RecordedServer {
+    /// `None` if keys are missing, and the file does not say how large they are.
+    pub(crate) fn memory(&self) -> Option<Memory> {
+        self.stated_memory
+            .or_else(|| (self.left_out == 0).then(Memory::default))
+    }
+
     /// A sentence for each part of the application that this server does not see.
     pub(crate) fn blind_spots(&self) -> impl Iterator<Item = &'static str> {
         let shard = "The recorded server is one shard of a cluster. The keys and requests of the other shards are missing, and \
@@ -133,7 +164,7 @@ enum Action {
     Unblock(usize),
     /// Begins or ends a subscription, on a connection whose replies and messages are read and dropped.
     Subscribe,
-    /// Restores or expires a key.
+    /// Restores a key, or removes some that have expired.
     Upkeep,
 }
 
@@ -178,6 +209,10 @@ pub(crate) struct Recording {
     pub(crate) server: RecordedServer,
     totals: Option<Totals>,
     has_unknown_scripts: bool,
+    /// The requests for keys that were, or may have been, too large to copy.
+    requests_for_large_keys: u64,
+    /// Whether it uses a search index that it has not created.
+    lacks_index: bool,
     reads: u64,
     writes: u64,
     messages: u64,
@@ -234,6 +269,27 @@ impl Recording {
         )
     }
 
+    /// Why a replay of `plan` cannot have the costs of the original, whatever the server replies.
+    fn flaw(&self, plan: Plan) -> Option<&'static str> {
+        let lacks_large_keys =
+            self.requests_for_large_keys * DECISIVE_ONE_IN > self.reads + self.writes;
+        if lacks_large_keys && self.server.memory().is_none() {
+            Some(
+                "many requests use keys that were not copied, and the file does not say how large they are. Record again",
+            )
+        } else if lacks_large_keys {
+            Some("many requests use a key that was too large to copy, and an empty one costs less")
+        } else if self.lacks_index {
+            Some(
+                "the application has a search index that the recording lacks. Record while it creates the index",
+            )
+        } else if !plan.is_typical {
+            Some("the traffic comes in bursts, and no part is typical. Raise `sample`")
+        } else {
+            None
+        }
+    }
+
     pub(crate) fn has_plain_copies(&self) -> bool {
         self.steps[..self.start]
             .iter()
@@ -274,9 +330,13 @@ impl Recording {
             Some(keys) => clauses.push(format!("without {keys} of its initial keys")),
             None => clauses.push("without its initial keys".to_owned()),
         }
-        if self.server.large_bytes > 0 {
-            let megabytes = number(self.server.large_bytes as f64 / 1e6);
-            clauses.push(format!("and so without {megabytes} MB in large keys"));
+        match self.server.memory().map(|memory| memory.large_bytes) {
+            Some(0) => {}
+            Some(bytes) => {
+                let megabytes = number(bytes as f64 / 1e6);
+                clauses.push(format!("and so without {megabytes} MB in large keys"));
+            }
+            None => clauses.push("whose size the file does not give".to_owned()),
         }
         if self.clients > self.connections {
             clauses.push(format!(
@@ -295,9 +355,6 @@ impl Recording {
         }
         if let Some(missing) = self.missing_traffic() {
             text += &format!(" The times are too low: {missing}.");
-        }
-        if !plan.is_typical {
-            text += " The traffic comes in bursts, and this part is not typical: raise `sample`.";
         }
         text
     }

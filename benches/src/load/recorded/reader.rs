@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io::BufRead;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dovetail_engine::command::options::is;
 use dovetail_engine::core::KeyUse;
 use dovetail_testkit::value::write_request;
@@ -12,7 +12,8 @@ use dovetail_testkit::value::write_request;
 use super::command::{
     SKIPPED, is_message, is_subscription, keeps_expire_time, make_portable, name_of, take_timeout,
 };
-use super::{Action, CONTROL, MAX_CONNECTIONS, Mark, RECORDER, Recording, Step};
+use super::expired::Expired;
+use super::{Action, CONTROL, LargeKey, MAX_CONNECTIONS, Mark, RECORDER, Recording, Step};
 use crate::trace::monitor::{Decoder, Expiry, Line, Lines, Mention};
 
 /// Clients beyond [`MAX_CONNECTIONS`] share the last connections, this many.
@@ -43,6 +44,7 @@ pub(super) fn read(input: impl BufRead) -> Result<Recording> {
             "its requests take more than 2 GiB: replay a part of it"
         );
     }
+    reader.push_expired();
     if lines.is_cut {
         reader.skip("an incomplete last line".to_owned());
     }
@@ -78,6 +80,7 @@ struct Draft {
     /// Whether it keeps its order with all other steps, as FLUSHALL must.
     is_barrier: bool,
     is_pipelined: bool,
+    uses_large_key: bool,
 }
 
 impl Draft {
@@ -146,6 +149,8 @@ impl Latest {
 struct KeyHistory {
     used: Latest,
     changed: Latest,
+    /// Whether a copy or a command has replaced its whole value, so that the replay has the same as the original.
+    is_known: bool,
 }
 
 /// Something that the clock did in the original.
@@ -196,6 +201,10 @@ struct Reader {
     keys: HashMap<u64, KeyHistory>,
     barrier: Latest,
     timers: Timers,
+    expired: Expired,
+    /// The IDs of the keys that were too large to copy.
+    large_keys: HashSet<u64>,
+    has_created_index: bool,
     /// The hashes of the scripts whose texts the replay has sent.
     scripts: HashSet<Vec<u8>>,
 }
@@ -226,8 +235,8 @@ impl Reader {
         self.run_timers(call.line.time);
         if name == "MULTI" {
             self.transactions.insert(client, vec![call]);
-        } else if client == RECORDER && name == "ECHO" {
-            self.add_mark(&call.line)?;
+        } else if let Some(mark) = Mark::in_line(&call.line)? {
+            self.add_mark(mark, call.line.time);
         } else {
             let mut calls = self.transactions.remove(&client).unwrap_or_default();
             calls.push(call);
@@ -241,13 +250,14 @@ impl Reader {
         *self.recording.skipped.entry(name).or_default() += 1;
     }
 
-    fn add_mark(&mut self, line: &Line) -> Result<()> {
-        let mark = serde_json::from_slice(&line.args[1..].concat());
-        match mark.context("it has an unknown mark")? {
+    fn add_mark(&mut self, mark: Mark, time: Duration) {
+        self.push_expired();
+        match mark {
             Mark::Copy => self.is_copying = true,
             Mark::Start(server) => {
                 self.is_copying = false;
-                self.origin = Some(line.time);
+                self.origin = Some(time);
+                self.large_keys = server.large_keys.iter().map(LargeKey::id).collect();
                 self.recording = Recording {
                     start: self.recording.steps.len(),
                     steps: std::mem::take(&mut self.recording.steps),
@@ -259,7 +269,6 @@ impl Reader {
             }
             Mark::End(totals) => self.recording.totals = Some(totals),
         }
-        Ok(())
     }
 
     /// A subscriber gets a connection for that purpose, because messages could not be told from the replies to its other commands.
@@ -300,16 +309,32 @@ impl Reader {
             match timer {
                 Timer::Unblock(connection) => self.unblock(connection),
                 Timer::Expire { id, db, name } => {
-                    let mut draft = Draft::on(CONTROL);
-                    self.select(&mut draft, db);
-                    // XX spares a key that has lost its TTL in a way that the arguments do not show.
-                    draft.write(&[&b"PEXPIRE"[..], &name, b"0", b"XX"]);
-                    draft.keys.push((id, true));
-                    self.push(Action::Upkeep, draft);
+                    self.expired.add(id, db, name);
+                    if self.expired.is_full() {
+                        self.push_expired();
+                    }
                 }
             }
         }
         self.advance_to(now);
+    }
+
+    /// Removes the keys that have expired, in a step of its own.
+    fn push_expired(&mut self) {
+        let mut draft = Draft::on(CONTROL);
+        self.prepend_expired(&mut draft, self.connections[CONTROL].db);
+        if draft.commands > 0 {
+            self.push(Action::Upkeep, draft);
+        }
+    }
+
+    /// Makes a step, which begins in the database `db`, first remove the keys that have expired.
+    fn prepend_expired(&mut self, draft: &mut Draft, db: u32) {
+        let expired = std::mem::take(&mut self.expired);
+        let (bytes, commands) = expired.removal(db);
+        draft.bytes.splice(..0, bytes);
+        draft.commands += commands;
+        draft.keys.extend(expired.ids().map(|id| (id, true)));
     }
 
     fn advance_to(&mut self, time: Duration) {
@@ -337,6 +362,7 @@ impl Reader {
         self.unblock(connection);
 
         let mut draft = Draft::on(connection);
+        let db = self.connections[connection].db;
         let last = &calls[calls.len() - 1];
         let end = last.effects.last().unwrap_or(&last.line).time;
         let previous = self.connections[connection].last_time.replace(end);
@@ -353,13 +379,19 @@ impl Reader {
             self.add_call(&mut draft, call, is_transaction);
         }
 
-        let Some(deadline) = deadline else {
-            return self.push(draft.action(), draft);
-        };
-        let awaited = draft.keys.iter().map(|&(id, _)| (id, true));
-        self.connections[connection].awaited = Some(awaited.collect());
-        self.timers.set(Timer::Unblock(connection), deadline);
-        self.push(Action::Block, draft);
+        let mut action = draft.action();
+        if let Some(deadline) = deadline {
+            action = Action::Block;
+            let awaited = draft.keys.iter().map(|&(id, _)| (id, true));
+            self.connections[connection].awaited = Some(awaited.collect());
+            self.timers.set(Timer::Unblock(connection), deadline);
+        }
+
+        let needs_removal = |&(id, _): &(u64, bool)| self.expired.ids().any(|other| other == id);
+        if action == Action::Write || draft.is_barrier || draft.keys.iter().any(needs_removal) {
+            self.prepend_expired(&mut draft, db);
+        }
+        self.push(action, draft);
     }
 
     fn add_call(&mut self, draft: &mut Draft, call: Call, is_in_transaction: bool) {
@@ -418,6 +450,13 @@ impl Reader {
             self.connections[draft.connection].db = line.db;
         }
         self.select(draft, line.db);
+        match name_of(&line).as_str() {
+            "FT.CREATE" => self.has_created_index = true,
+            "FT.SEARCH" | "FT.AGGREGATE" | "FT.HYBRID" => {
+                self.recording.lacks_index |= !self.has_created_index
+            }
+            _ => {}
+        }
         make_portable(&mut line);
         draft.write(&line.args);
         self.note_keys(draft, &line);
@@ -431,7 +470,13 @@ impl Reader {
 
     fn note_keys(&mut self, draft: &mut Draft, line: &Line) {
         let ignored_before = self.decoder.ignored;
+        let any_may_be_large = self.recording.server.memory().is_none();
         for mention in self.decoder.mentions(line, u64::MAX) {
+            let key = self.keys.entry(mention.id).or_default();
+            key.is_known |= mention.is_whole;
+            draft.uses_large_key |=
+                !key.is_known && (any_may_be_large || self.large_keys.contains(&mention.id));
+
             let is_changed = mention.kind != KeyUse::Read;
             draft.keys.push((mention.id, is_changed));
             if is_changed {
@@ -482,6 +527,7 @@ impl Reader {
         self.bytes += size_of::<Step>() + draft.bytes.len();
         self.recording.reads += u64::from(action == Action::Read);
         self.recording.writes += u64::from(action == Action::Write);
+        self.recording.requests_for_large_keys += u64::from(draft.uses_large_key);
         // A pipeline leaves in one piece.
         let previous = self.recording.steps[self.recording.start..].last();
         let previous = previous.filter(|step| draft.is_pipelined && step.connection == connection);

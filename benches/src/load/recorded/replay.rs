@@ -477,6 +477,10 @@ impl Replay {
         }
 
         let recording = &self.recording;
+        if let Some(flaw) = recording.flaw(self.plan) {
+            return Ok(Some(flaw.to_owned()));
+        }
+
         let Some(totals) = recording
             .totals
             .filter(|_| self.next == recording.steps.len())

@@ -1,10 +1,12 @@
 //! Tests of the steps that a recording becomes. `plugins/tests/record.rs` replays them on real servers.
 
+use std::fs;
+
 use dovetail_testkit::Value;
 
 use super::*;
 use crate::load::test_server::TestServer;
-use crate::load::texts;
+use crate::load::{Client, texts};
 
 /// Reads lines of the form `SECOND CLIENT COMMAND`.
 fn recording(lines: &[&str]) -> Recording {
@@ -96,10 +98,80 @@ fn timeouts_and_ttls_end_at_their_recorded_places() {
         "Write 0: SET k 1 EX 2",
         "Write 0: SET k 1 NX EX 9",
         "Unblock(1) 1: ",
-        "Upkeep 3: PEXPIRE k 0 XX",
-        "Write 4: LPUSH q job",
+        "Write 4: PEXPIRE k 0 XX, LPUSH q job",
     ];
     assert_eq!(steps(&lines), expected);
+}
+
+#[test]
+fn expired_keys_cost_no_request_and_are_gone_before_their_next_use() {
+    let lines = [
+        "1 a SET k 1 EX 1",
+        "1 a SET last 1 EX 5",
+        "4 a GET other",
+        "4 a GET k",
+        "9 a PING",
+    ];
+    let expected = [
+        "Read 0: GET other",
+        "Read 0: PEXPIRE k 0 XX, GET k",
+        "Read 0: PING",
+        "Upkeep 2: PEXPIRE last 0 XX",
+    ];
+    assert_eq!(steps(&lines)[2..], expected);
+}
+
+#[test]
+fn requests_for_what_the_file_lacks_get_no_verdict() {
+    let large = r#"1,\"large_keys\":[{\"db\":0,\"name\":[98],\"bytes\":9,\"ttl_ms\":0}],\"ordinary_bytes\":0,\"large_bytes\":9"#;
+    for (left_out, commands, part) in [
+        (large, "ZINCRBY b 1 ann", Some("too large to copy")),
+        (large, "ZINCRBY c 1 ann", None),
+        (large, "DEL b;ZINCRBY b 1 ann", None),
+        ("1", "ZINCRBY b 1 ann", Some("does not say how large")),
+        ("0", "ZINCRBY b 1 ann", None),
+        ("0", "FT.SEARCH i word", Some("search index")),
+        ("0", "FT.CREATE i SCHEMA t TEXT;FT.SEARCH i word", None),
+    ] {
+        let mut lines = vec![format!(
+            r#"1 recorder ECHO {{\"start\":{{\"left_out\":{left_out}}}}}"#
+        )];
+        lines.extend(commands.split(';').map(|command| format!("2 a {command}")));
+        let recording = recording(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+        match (recording.flaw(Plan::full_speed(&recording, 1)), part) {
+            (Some(flaw), Some(part)) => assert!(flaw.contains(part), "{flaw}"),
+            (flaw, part) => assert_eq!(flaw, part, "{commands}"),
+        }
+    }
+}
+
+#[test]
+fn stored_recordings_replay_to_the_keys_that_their_server_had() {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/stored")).unwrap();
+    let releases: Vec<_> = releases
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_dir())
+        .collect();
+    assert!(releases.len() >= 2);
+
+    for release in releases {
+        let file = File::open(release.join("whole.txt")).unwrap();
+        let recording = Arc::new(reader::read(BufReader::new(file)).unwrap());
+        let server = dovetail_server::TestServer::start().unwrap();
+        let plan = Plan::full_speed(&recording, 1);
+        let mut replay = Replay::prepare(&recording, server.address(), plan).unwrap();
+        let replayed = replay.run().unwrap();
+        assert_eq!(replay.flaw(&replayed).unwrap(), None);
+
+        let mut client = Client::connect(server.address()).unwrap();
+        let replies = fs::read_to_string(release.join("whole.json")).unwrap();
+        let replies: Vec<(String, String)> = serde_json::from_str(&replies).unwrap();
+        for (command, expected) in replies {
+            let args: Vec<_> = command.split(' ').collect();
+            let reply = client.call(&args).unwrap().encode();
+            assert_eq!(reply, expected.as_bytes(), "{release:?}: {command}");
+        }
+    }
 }
 
 #[test]
@@ -114,12 +186,13 @@ fn sample_is_the_first_part_that_is_typical() {
 
     lines.drain(41..81);
     let recording = recording(&lines);
-    let text = recording.description(Plan::sample(&recording, Duration::from_secs(2)));
+    let plan = Plan::sample(&recording, Duration::from_secs(2));
+    let text = recording.description(plan);
     assert!(
         text.starts_with("2 s of the 8 s recording (15 reads per minute"),
         "{text}"
     );
-    assert!(text.contains("not typical"), "{text}");
+    assert!(recording.flaw(plan).unwrap().contains("no part is typical"));
 }
 
 #[test]

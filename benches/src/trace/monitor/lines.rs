@@ -4,7 +4,11 @@ use std::io::BufRead;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use dovetail_engine::command::options::is;
 use dovetail_resp::split_args;
+
+use crate::load::recorded::RECORDER;
+use crate::version;
 
 /// A line such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
 #[derive(Debug)]
@@ -33,6 +37,14 @@ impl Line {
             client: client.to_owned(),
             args: split_args::split(&line[end + 2..]).ok()?,
         })
+    }
+
+    /// The JSON text, if the line is one of the marks that `record` adds.
+    pub(crate) fn mark(&self) -> Option<&[u8]> {
+        match &self.args[..] {
+            [command, text] if self.client == RECORDER && is(command, "echo") => Some(text),
+            _ => None,
+        }
     }
 }
 
@@ -75,13 +87,15 @@ impl<R: BufRead> Lines<R> {
                 return Ok(None);
             }
 
-            return Line::parse(text).map(Some).with_context(|| {
+            let line = Line::parse(text).with_context(|| {
                 format!(
                     "line {}: this is not a line of MONITOR, such as \
                      1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\"",
                     self.number
                 )
-            });
+            })?;
+            line.mark().map_or(Ok(()), version::ensure_known)?;
+            return Ok(Some(line));
         }
     }
 }

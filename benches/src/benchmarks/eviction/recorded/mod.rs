@@ -15,11 +15,9 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_base::DbIndex;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_engine::command::options::is;
 use dovetail_engine::core::{KeyAccess, KeyUse};
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::classify::Evidence;
 pub(crate) use self::families::Family;
@@ -103,7 +101,7 @@ impl Key {
 
     fn of_large(large: &LargeKey, micros: u64) -> Self {
         Self {
-            id: KeyAccess::id_of(DbIndex(large.db), xxh3_64(&large.name)),
+            id: large.id(),
             db: large.db,
             name: large.name.clone(),
             bytes: large.bytes,
@@ -144,11 +142,6 @@ pub(super) fn application(scenario: &Scenario) -> Result<Application> {
     read().context(path.to_owned())
 }
 
-fn mark_in(line: &Line) -> Option<Mark> {
-    let is_mark = line.client == RECORDER && is(&line.args[0], "echo");
-    serde_json::from_slice(line.args.last().filter(|_| is_mark)?).ok()
-}
-
 /// `evictable` has the patterns of the keys that may be lost. It is empty if the user has not said so.
 fn derive(reader: impl BufRead, limit: usize, evictable: &[&str]) -> Result<Application> {
     let budget = BYTES_PER_REQUEST * limit as u64;
@@ -180,6 +173,12 @@ fn derive(reader: impl BufRead, limit: usize, evictable: &[&str]) -> Result<Appl
         ensure!(
             application.is_cache(),
             "no verdict: the application never reads the evictable keys, so they are no cache"
+        );
+        ensure!(
+            evictable.contains(&"*")
+                || recorded.server.left_out == 0
+                || recorded.server.databases.is_some(),
+            "no verdict: the file lacks some keys, and does not say in which databases they are. Record again"
         );
         application.other_keys = Some(recorded.other_keys(evictable));
         application.cache_database = recorded.cache_database();
@@ -260,7 +259,7 @@ impl Recorded {
         let mut is_copying = false;
 
         while let Some(line) = lines.read()? {
-            match mark_in(&line) {
+            match Mark::in_line(&line)? {
                 Some(Mark::Copy) => is_copying = true,
                 Some(Mark::Start(server)) => {
                     let micros = u64::try_from(line.time.as_micros())?;
@@ -414,7 +413,12 @@ impl Recorded {
                 let is_used = |db: &u32| {
                     of_entries.contains(db)
                         || of_others.contains(db)
-                        || self.server.databases.contains(db)
+                        || self
+                            .server
+                            .databases
+                            .iter()
+                            .flatten()
+                            .any(|used| used == db)
                 };
                 (1..u32::MAX)
                     .find(|db| !is_used(db))

@@ -9,9 +9,9 @@ fn file(left_out: u32, entries: usize, commands: &str) -> String {
         let key = format!("page:{key}");
         format!("GET {key},SET {key} v EX 3600,MGET {key} {key} {key}")
     });
-    let mut text =
-        format!(r#"1.000000 [0 recorder] "ECHO" "{{\"start\":{{\"left_out\":{left_out}}}}}""#)
-            + "\n";
+    let mut text = format!(
+        r#"1.000000 [0 recorder] "ECHO" "{{\"start\":{{\"left_out\":{left_out},\"databases\":[0]}}}}""#
+    ) + "\n";
     for (group, tens) in commands
         .split(';')
         .map(str::to_owned)
@@ -123,13 +123,27 @@ fn user_decides_which_keys_are_entries_and_all_others_are_protected() {
 #[test]
 fn keys_beyond_the_replayed_part_and_large_keys_are_protected_too() {
     let late = file(0, 20, "PING") + "900.000000 [0 a] \"SETEX\" \"token\" \"60\" \"v\"\n";
-    let large = r#"1,\"large_keys\":[{\"db\":0,\"name\":[98],\"bytes\":99000000,\"ttl_ms\":5}]}"#;
-    for text in [late, file(7, 20, "PING").replacen("7}", large, 1)] {
+    let large = r#"1,\"large_keys\":[{\"db\":0,\"name\":[98],\"bytes\":99000000,\"ttl_ms\":5}],"#;
+    for text in [late, file(7, 20, "PING").replacen("7,", large, 1)] {
         let application = derive(text.as_bytes(), 50, &["page:*"]).unwrap();
         assert_eq!(application.other_keys, Some(OtherKeys::WithTtl));
         assert_eq!(application.cache_database, Some(CacheDatabase::Unused(1)));
         assert_eq!(application.families.len(), 2);
     }
+}
+
+#[test]
+fn no_database_counts_as_unused_if_the_file_lacks_keys_and_their_databases() {
+    let verdict = |left_out| {
+        let text = file(left_out, 20, "PING").replace(r#",\"databases\":[0]"#, "");
+        derive(text.as_bytes(), REQUESTS, &["page:*"])
+    };
+    assert_eq!(
+        verdict(0).unwrap().cache_database,
+        Some(CacheDatabase::Own(0))
+    );
+    let error = verdict(7).unwrap_err().to_string();
+    assert!(error.contains("in which databases"), "{error}");
 }
 
 #[test]
