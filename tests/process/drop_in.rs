@@ -295,12 +295,16 @@ fn usual_modules_are_skipped_and_others_refused_with_advice(setup: &Setup) -> Re
         return Ok(());
     }
     let root = TempDir::new()?;
-    let usual = "--loadmodule /modules/redisearch.so MAXSEARCHRESULTS 10 --search-workers 2 \
+    let usual = "--loadmodule /modules/redisearch.so MAXSEARCHRESULTS 10 NOGC --search-workers 2 \
         --loadmodule /modules/redisbloom.so ERROR_RATE 0.5";
     let usual: Vec<&str> = usual.split(' ').collect();
     let mut started = Started::new(setup, &root, &usual)?;
     let rate = "*2\r\n$13\r\nbf-error-rate\r\n$3\r\n0.5\r\n";
     started.client()?.expect("CONFIG GET bf-error-rate", rate)?;
+    let results = "*1\r\n*2\r\n+MAXSEARCHRESULTS\r\n$2\r\n10\r\n";
+    started
+        .client()?
+        .expect("FT.CONFIG GET MAXSEARCHRESULTS", results)?;
     let output = started.output();
     ensure!(
         output.contains("no effect in this version: search-*, redisearch.so\n"),

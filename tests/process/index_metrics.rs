@@ -64,7 +64,7 @@ fn info_shows_the_indexes_that_the_user_may_read(setup: &Setup) -> Result<()> {
             &info,
             &[
                 "search_number_of_indexes:2\r",
-                "search_index0:name=secret,documents=0,",
+                "search_index0:name=secret,documents=1,",
                 ",last_error=a NUMERIC field has refused a value\r",
                 "search_index1:name=a%2Cb,documents=2,",
                 ",progress_percent=100,indexing_failures=0,queries=3,query_errors=1,",

@@ -170,14 +170,6 @@ fn spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions(setup: &Setu
     })
 }
 
-/// The number of documents of an index, and its last error.
-fn indexed(client: &mut Client, index: &str) -> Result<(i64, String)> {
-    let found = client.say(&format!("FT.SEARCH {index} * LIMIT 0 0"))?;
-    let count = found.items().and_then(|it| it.first()?.integer());
-    let errors = named(&client.say(&format!("FT.INFO {index}"))?, "Index Errors")?;
-    Ok((count.unwrap_or(-1), errors.to_string()))
-}
-
 fn an_index_cannot_multiply_a_document(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let client = &mut server.client()?;
@@ -203,13 +195,14 @@ fn an_index_cannot_multiply_a_document(setup: &Setup) -> Result<()> {
             "]".repeat(50)
         ),
     )?;
-    ensure!(indexed(client, "once")?.0 == 2);
-    for (index, documents) in [("fields", 1), ("synonyms", 1), ("paths", 0)] {
-        let (count, error) = indexed(client, index)?;
-        ensure!(
-            count == documents && error.contains("repeat too much"),
-            "{index}: {count}, {error}"
-        );
+    client.expect("FT.SEARCH once * LIMIT 0 0", "*1\r\n:2\r\n")?;
+    for (index, key, others) in [("fields", "a", 1), ("synonyms", "b", 0), ("paths", "c", 0)] {
+        let search = format!("FT.SEARCH {index} * LIMIT 0 0");
+        let error = client.say(&search)?.text();
+        let names_key = error.contains(&format!("the key '{key}' cannot be indexed"));
+        ensure!(names_key && error.contains("repeat too much"), "{error}");
+        must(client, &format!("DEL {key}"))?;
+        client.expect(&search, &format!("*1\r\n:{others}\r\n"))?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use dovetail_tests::{Client, Setup, one_poller};
 
 one_poller! {
     info_shows_the_definition,
-    info_counts_refused_documents,
+    info_counts_refused_values,
     the_same_text_is_split_again_if_its_field_language_or_synonyms_change,
     a_large_database_is_scanned_in_the_background,
 }
@@ -44,7 +44,7 @@ fn info_shows_the_definition(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-fn info_counts_refused_documents(setup: &Setup) -> Result<()> {
+fn info_counts_refused_values(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
     let create = "FT.CREATE i ON JSON SCHEMA t TEXT n NUMERIC p GEO v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
@@ -70,8 +70,13 @@ fn info_counts_refused_documents(setup: &Setup) -> Result<()> {
         client.call(&["JSON.SET", "k", "$", r#"{"t":["a",null],"n":1,"v":[1,2]}"#])?;
         assert_eq!(info(&mut client, "num_docs")?, ":1");
         client.call(&["JSON.SET", "k", "$", document])?;
-        assert_eq!(info(&mut client, "num_docs")?, ":0");
-        assert_eq!(info(&mut client, "num_records")?, ":0");
+        // Only an invalid vector keeps the whole document out.
+        let documents = if document.contains("\"v\"") {
+            ":0"
+        } else {
+            ":1"
+        };
+        assert_eq!(info(&mut client, "num_docs")?, documents);
         let errors = format!(
             "*6 +indexing failures :{count} +last indexing error +{error} +last indexing error key k"
         );

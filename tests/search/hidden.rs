@@ -17,7 +17,7 @@ const SLOT: u16 = 3300;
 const STRAYS: i64 = 500;
 
 /// Two nodes with half of the slots each.
-fn two_nodes(setup: &Setup) -> Result<[Server; 2]> {
+pub(crate) fn two_nodes(setup: &Setup) -> Result<[Server; 2]> {
     let start = |slots: &str| -> Result<_> {
         let bus = free_port()?.to_string();
         let launch = setup.launch().option("cluster-enabled", "yes");

@@ -7,6 +7,7 @@
 
 mod aggregate;
 mod budget;
+mod complete;
 mod define;
 mod hidden;
 mod hybrid;

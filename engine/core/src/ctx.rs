@@ -26,7 +26,7 @@ use dovetail_command::module::shards::{Shard, SlotSet};
 use dovetail_command::paged::StreamedReply;
 use dovetail_command::spec::Run;
 use dovetail_command::{
-    CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
+    CmdError, Ctx, Group, Outcome, Propagation, Server, SnapshotAuthor, Spec, Wait, Waiting, rows,
 };
 use dovetail_dataset::keyspace::{Key, Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
@@ -301,6 +301,10 @@ impl Server for Subsystems<'_> {
 
     fn is_loading(&self) -> bool {
         self.persistence.is_loading()
+    }
+
+    fn snapshot_author(&self) -> SnapshotAuthor {
+        self.persistence.snapshot_author()
     }
 
     fn accepts_writes(&self) -> bool {

@@ -18,15 +18,16 @@ group! {
         default_scorer: Scorer = Scorer::Standard,
         "search-default-scorer", choice::<Scorer>(), Mutable, Live;
 
-        /// Minimum length in bytes of a query prefix such as `fo*`.
-        min_prefix: u64 = 2,
+        /// Minimum length in bytes of a query prefix such as `fo*`. A shorter one matches nothing.
+        min_prefix: u64 = 1,
         "search-min-prefix", int(1, i64::MAX), Mutable, Live;
 
-        /// Maximum number of terms that a prefix, pattern or fuzzy term in a query can expand to.
-        max_prefix_expansions: u64 = 200,
-        "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
+        /// Searches only this many of the words that a prefix, pattern or fuzzy term stands for, so results can be
+        /// partial. RESP3 replies then have a warning. 0 searches all words.
+        max_prefix_expansions: u64 = 0,
+        "search-max-prefix-expansions", int(0, i64::MAX), Mutable, Live;
 
-        /// Maximum number of results that the LIMIT of FT.SEARCH can request, including its offset; -1 means
+        /// Maximum offset, and maximum number of results, that the LIMIT of FT.SEARCH can request; -1 means
         /// no limit.
         max_search_results: i64 = 1_000_000,
         "search-max-search-results", int(-1, i64::MAX), Mutable, Live;

@@ -107,11 +107,10 @@ group! {
         "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// Specifies a module that Redis or Valkey would load. JSON, Bloom and time series support is built
-        /// into Dovetail, and the arguments for those modules are mapped to the `bf-*`, `cf-*` and `ts-*`
-        /// directives. Other modules that ship with Redis 8, Redis Stack or the Valkey bundle are skipped
-        /// with a log message. That includes search, which is built in too, but takes no arguments from this
-        /// line. Any other module prevents startup.
+        /// Specifies a module that Redis or Valkey would load. JSON, Bloom, time series and search are built
+        /// into Dovetail, and the arguments for those modules are mapped to the `bf-*`, `cf-*`, `ts-*` and
+        /// `search-*` directives. Other modules that ship with Redis 8, Redis Stack or the Valkey bundle are
+        /// skipped with a log message. Any other module prevents startup.
         loadmodule: Declarations = Declarations::default(),
         "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
         StartOnly, Live, FileOnly;

@@ -86,13 +86,18 @@ fn lines_may_have_quotes_comments_and_upper_case_names() {
 fn arguments_of_the_usual_modules_set_directives() {
     let text = "loadmodule /lib/redisbloom.so INITIAL_SIZE 7 cf_max_expansions 3\n\
         loadmodule redistimeseries.so OSS_GLOBAL_PASSWORD x DUPLICATE_POLICY LAST RETENTION_POLICY 5\n\
-        loadmodule redisearch.so ENCODING other\nts-retention-policy 6\n";
+        loadmodule redisearch.so ENCODING other NOGC DEFAULT_DIALECT 2 MAXEXPANSIONS 9 minprefix 3 ON_TIMEOUT RETURN\n\
+        ts-retention-policy 6\n";
     for (name, value) in [
         ("bf-initial-size", "7"),
         ("cf-initial-size", "1024"),
         ("cf-max-expansions", "3"),
         ("ts-duplicate-policy", "last"),
         ("ts-retention-policy", "6"),
+        ("search-default-dialect", "2"),
+        ("search-max-prefix-expansions", "9"),
+        ("search-min-prefix", "3"),
+        ("search-on-timeout", "fail"),
     ] {
         assert_eq!(loaded(text, name), value, "{name}");
     }

@@ -30,7 +30,7 @@ use aof::{AofPart, load_commands};
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_command::module;
+use dovetail_command::{SnapshotAuthor, module};
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_dataset::keyspace::{EventClasses, KeyName, LoadCounts};
@@ -61,6 +61,7 @@ pub(super) struct LoadState {
     /// How many keys the last load has stored, and how many it found expired, for INFO.
     last_load: LoadCounts,
     has_loaded_history: bool,
+    snapshot_author: SnapshotAuthor,
 }
 
 impl LoadState {
@@ -103,6 +104,11 @@ impl PersistenceState {
     /// Whether another dataset is being loaded while the old one is served.
     pub(crate) const fn is_async_loading(&self) -> bool {
         self.load.is_async_loading
+    }
+
+    /// Which program has written the last snapshot that was loaded.
+    pub(crate) const fn snapshot_author(&self) -> SnapshotAuthor {
+        self.load.snapshot_author
     }
 
     /// The client that waits for DEBUG RELOAD or DEBUG LOADAOF.

@@ -14,6 +14,7 @@ use dovetail_base::map::{self, Set};
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
+use dovetail_command::SnapshotAuthor;
 use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::cold::CheckpointField;
 use dovetail_dataset::keyspace::{Duplicate, Expired, Keyspace, LoadCounts};
@@ -292,12 +293,24 @@ fn read_aux_field(
             let db = number().and_then(|db| u32::try_from(db).ok());
             position.db = db.filter(|db| (*db as usize) < server.keyspace.count());
         }
+        b"redis-ver" => server.persistence.load.snapshot_author = author_of(value),
+        b"valkey-ver" => server.persistence.load.snapshot_author = SnapshotAuthor::Other,
         b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}
     }
 
     if let Some(line) = aux_line(name, value, server.keyspace.now()) {
         server.host.log(log_event::LOAD_PROGRESS, &line);
+    }
+}
+
+/// The author of a snapshot whose field `redis-ver` is `version`. Dovetail always writes the same version there.
+fn author_of(version: &[u8]) -> SnapshotAuthor {
+    let mut numbers = version.split(|byte| *byte == b'.').map(parse_u64);
+    match (numbers.next(), numbers.next()) {
+        _ if version == dovetail_config::REDIS_VERSION.as_bytes() => SnapshotAuthor::Other,
+        (Some(Some(major)), Some(Some(minor))) => SnapshotAuthor::Redis(major, minor),
+        _ => SnapshotAuthor::Unknown,
     }
 }
 

@@ -4,12 +4,12 @@ use super::errors::{GROWS_TOO_MUCH, NOT_INTEGER, NOT_UTF8, WRONG_KEY_TYPE};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{DEPTH_MAX, LOADED_DEPTH_MAX, ValueRef, packed};
 use crate::document_of;
-use crate::path::{Path, PathBudget, PathStep};
+use crate::path::{Path, PathBudget, PathStep, Rules};
 use crate::text::{self, Parsed};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::string_edits::LengthLimit;
-use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_command::{CmdError, Ctx, Outcome, SnapshotAuthor};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_resp::{Args, Reply};
 use std::ops::ControlFlow;
@@ -33,6 +33,29 @@ pub(super) fn utf8(arg: &[u8]) -> Result<&str, CmdError> {
 
 pub(super) fn parse_path(arg: &[u8]) -> Result<Path<'_>, CmdError> {
     Ok(Path::parse(utf8(arg)?)?)
+}
+
+/// Like [`parse_path`], for a command that changes the matches.
+pub(super) fn parse_write_path<'p>(ctx: &Ctx<'_>, arg: &'p [u8]) -> Result<Path<'p>, CmdError> {
+    let rules = if replays_redis_before(ctx, (8, 10)) {
+        Rules::ReplayOfModule
+    } else if ctx.replays_records() {
+        Rules::Replay
+    } else {
+        Rules::Write
+    };
+    Ok(Path::with_rules(utf8(arg)?, rules)?)
+}
+
+/// Whether the running command may be replayed from a Redis older than `version`. Dovetail propagates only commands
+/// that have the same effect either way.
+pub(super) fn replays_redis_before(ctx: &Ctx<'_>, version: (u64, u64)) -> bool {
+    ctx.replays_records()
+        && match ctx.server.snapshot_author() {
+            SnapshotAuthor::Redis(major, minor) => (major, minor) < version,
+            SnapshotAuthor::Unknown => true,
+            SnapshotAuthor::Other => false,
+        }
 }
 
 pub(super) fn parse_index(arg: &[u8]) -> Result<i64, CmdError> {

@@ -72,7 +72,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     })?;
 
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, len| reply.count(*len))?;
-    commit(ctx, &key, plan.edits, event);
+    commit(ctx, &key, plan.edits, plan.is_disputed, event);
     Ok(())
 }
 
@@ -104,7 +104,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
         reply.count(kept.len())
     })?;
-    commit(ctx, &key, plan.edits, "json.arrtrim");
+    commit(ctx, &key, plan.edits, plan.is_disputed, "json.arrtrim");
     Ok(())
 }
 
@@ -154,8 +154,8 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(value) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
         None => reply.null(),
     })?;
-    commit(ctx, &key, plan.edits, "json.arrpop");
-    if has_format {
+    commit(ctx, &key, plan.edits, plan.is_disputed, "json.arrpop");
+    if has_format && !plan.is_disputed {
         propagate_plain_pop(ctx, key.bytes, path, index);
     }
     Ok(())

@@ -2,13 +2,14 @@
 //!
 //! Only planning can fail, so a command changes all its matches or none.
 
-use super::access::{budget_of, check_growth, depth_max, parse_path, peek, scan_steps};
+use super::access::{budget_of, check_growth, depth_max, parse_write_path, peek, scan_steps};
 use super::errors::{NO_KEY, TOO_DEEP};
 use crate::JSON;
 use crate::document::edit::{self, Action, Edit};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{Document, ValueRef};
 use crate::path::{Path, PathBudget};
+use crate::text::text_of;
 use dovetail_command::collections::notify_write;
 use dovetail_command::module::changed;
 use dovetail_command::{CmdError, Ctx, Outcome};
@@ -88,6 +89,8 @@ pub(super) fn keep_outermost(matches: &mut Vec<Match<'_>>) {
 pub(super) struct Targets<'a> {
     pub(super) matches: Vec<Match<'a>>,
     pub(super) is_legacy: bool,
+    /// See [`Path::is_disputed`].
+    pub(super) is_disputed: bool,
     root: ValueRef<'a>,
     budget: PathBudget,
 }
@@ -101,11 +104,12 @@ impl<'a> Targets<'a> {
         arg: &[u8],
     ) -> Result<Self, CmdError> {
         let root = peek(ctx, key)?.ok_or(NO_KEY)?;
-        let path = parse_path(arg)?;
+        let path = parse_write_path(ctx, arg)?;
         let budget = budget_of(ctx, args);
         Ok(Self {
             matches: locate(&path, root, &budget)?,
             is_legacy: path.is_legacy(),
+            is_disputed: path.is_disputed(),
             root,
             budget,
         })
@@ -140,11 +144,11 @@ impl<'a> Targets<'a> {
             results.push(step(found, previous, &mut edits)?);
         }
 
-        let is_legacy = self.is_legacy;
         Ok(Plan {
             results,
             edits,
-            is_legacy,
+            is_legacy: self.is_legacy,
+            is_disputed: self.is_disputed,
         })
     }
 
@@ -169,6 +173,7 @@ pub(super) struct Plan<'e, R> {
     pub(super) results: Vec<Option<R>>,
     pub(super) edits: Vec<Edit<'e>>,
     pub(super) is_legacy: bool,
+    pub(super) is_disputed: bool,
 }
 
 impl<'e, R> Plan<'e, R> {
@@ -179,6 +184,7 @@ impl<'e, R> Plan<'e, R> {
             results: self.results.into_iter().map(convert).collect(),
             edits: self.edits,
             is_legacy: self.is_legacy,
+            is_disputed: self.is_disputed,
         }
     }
 
@@ -207,8 +213,33 @@ impl<'e, R> Plan<'e, R> {
     }
 }
 
-/// Applies `edits` to the document at `key`, counts the change and notifies `event`. Does nothing without edits.
+/// Does what [`apply`] does, for a command with one path.
 pub(super) fn commit(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    edits: Vec<Edit<'_>>,
+    is_disputed: bool,
+    event: &'static str,
+) {
+    let has_edits = !edits.is_empty();
+    apply(ctx, key, edits, event);
+    if has_edits && is_disputed {
+        propagate_document(ctx, key);
+    }
+}
+
+/// Propagates the document at `key` instead of a command whose path [is disputed](Path::is_disputed).
+pub(super) fn propagate_document(ctx: &mut Ctx<'_>, key: &Key<'_>) {
+    if ctx.propagation.is_recording()
+        && let Ok(Some(root)) = peek(ctx, key)
+    {
+        let json = text_of(root);
+        ctx.propagate_as(&[b"JSON.SET", key.bytes, b"$", &json]);
+    }
+}
+
+/// Applies `edits` to the document at `key`, counts the change and notifies `event`. Does nothing without edits.
+pub(super) fn apply(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     mut edits: Vec<Edit<'_>>,

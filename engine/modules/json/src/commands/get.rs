@@ -221,7 +221,7 @@ fn get_expanded(
 /// command: a null would say that nothing matches.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last = args.len() - 1;
-    let path = Path::parse(utf8(args.get(last))?);
+    let path = parse_path(args.get(last))?;
     let limit = text_limit(ctx);
     let budget = budget_of(ctx, args);
 
@@ -235,15 +235,14 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // The budget grows with each distinct document, which it identifies by the hash of its key.
         budget.set_document(key.hash);
         let outcome = read(ctx, key, &mut |root, reply| {
-            // A path that cannot be parsed matches nothing. Once the reply is over its limit, it will be
-            // discarded, so printing more documents would be wasted.
-            let (Some(root), Ok(path), false) = (root, &path, reply.buf.is_cut()) else {
+            // Once the reply is over its limit, it will be discarded, so printing more documents would be wasted.
+            let (Some(root), false) = (root, reply.buf.is_cut()) else {
                 reply.null();
                 return Ok(());
             };
 
             let mut printer = Printer::new(Style::default(), limit);
-            print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
+            print_matches(&mut printer, &path, root, &budget, path.is_legacy())?;
             reply_text(reply, printer)
         });
         match outcome {

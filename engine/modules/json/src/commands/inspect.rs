@@ -233,8 +233,8 @@ pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (Some(root), Ok(path)) => {
                 with_matches(&path, root, &budget, &mut |values| answer(Some(values)))
             }
-            (Some(_), Err(error)) if !is_legacy(arg) => Err(error),
-            _ => answer(None),
+            (Some(_), Err(error)) => Err(error),
+            (None, _) => answer(None),
         }
     })
 }

@@ -1,6 +1,6 @@
 //! The commands that remove values: `JSON.DEL` and `JSON.CLEAR`.
 
-use super::access::{budget_of, parse_path, path_arg, peek};
+use super::access::{budget_of, parse_write_path, path_arg, peek, replays_redis_before};
 use super::change::{Targets, commit, keep_outermost, locate};
 use crate::document::edit::Action;
 use crate::document::packed::{self, Shape};
@@ -19,7 +19,8 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
 
-    let mut matches = locate(&parse_path(path_arg(args))?, root, &budget_of(ctx, args))?;
+    let path = parse_write_path(ctx, path_arg(args))?;
+    let mut matches = locate(&path, root, &budget_of(ctx, args))?;
     keep_outermost(&mut matches);
     let count = matches.len();
     let children = matches
@@ -30,7 +31,9 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .first()
         .is_some_and(|found| found.location.is_empty());
 
-    if is_root || (children > 0 && children == root.child_count()) {
+    // Redis 8.2 keeps an empty document, to which its next command may add a member.
+    let is_emptied = children > 0 && children == root.child_count();
+    if is_root || (is_emptied && !replays_redis_before(ctx, (8, 4))) {
         ctx.keyspace.db(ctx.db).remove(&key);
         ctx.notify(EventClasses::MODULE, "json.del", key.bytes);
         // With the path of the request, older versions of the module would keep an empty document.
@@ -40,7 +43,13 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             .into_iter()
             .map(|found| found.edit(Action::Remove(1)));
         let edits = edits.collect();
-        commit(ctx, &key, edits, "json.del");
+        commit(
+            ctx,
+            &key,
+            edits,
+            is_emptied || path.is_disputed(),
+            "json.del",
+        );
     }
 
     ctx.reply.count(count);
@@ -51,7 +60,11 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// values that were not empty or zero before, not counting those inside another match.
 pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let mut matches = Targets::find(ctx, args, &key, path_arg(args))?.matches;
+    let Targets {
+        mut matches,
+        is_disputed,
+        ..
+    } = Targets::find(ctx, args, &key, path_arg(args))?;
     keep_outermost(&mut matches);
 
     let mut edits = Vec::new();
@@ -70,6 +83,6 @@ pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     ctx.reply.count(edits.len());
-    commit(ctx, &key, edits, "json.clear");
+    commit(ctx, &key, edits, is_disputed, "json.clear");
     Ok(())
 }

@@ -102,7 +102,7 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
         ctx.reply.bulk(&json);
     }
 
-    commit(ctx, &key, plan.edits, operation.event);
+    commit(ctx, &key, plan.edits, plan.is_disputed, operation.event);
     Ok(())
 }
 
@@ -142,7 +142,7 @@ pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply.integer((*new).into())
         }
     })?;
-    commit(ctx, &key, plan.edits, "json.toggle");
+    commit(ctx, &key, plan.edits, plan.is_disputed, "json.toggle");
     Ok(())
 }
 
@@ -178,6 +178,6 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let no_string = CmdError::Conflict("ERR Path does not exist or not a string");
     plan.reply(&mut ctx.reply, no_string, |reply, len| reply.count(*len))?;
-    commit(ctx, &key, plan.edits, "json.strappend");
+    commit(ctx, &key, plan.edits, plan.is_disputed, "json.strappend");
     Ok(())
 }

@@ -1,11 +1,13 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::access::{ErrorCode, budget_of, check_growth, parse_json, parse_path, peek};
-use super::change::{Match, commit, locate, store};
-use super::errors::{GROWS_TOO_MUCH, NOT_AT_ROOT, error};
+use super::access::{
+    ErrorCode, budget_of, check_growth, parse_json, parse_path, parse_write_path, peek,
+};
+use super::change::{Match, apply, locate, propagate_document, store};
+use super::errors::{NO_PATH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
 use crate::document::edit::{self, Action, Edit};
-use crate::document::{Document, ValueRef, packed};
+use crate::document::{DEPTH_MAX, Document, ValueRef, packed};
 use crate::path::{Node, Path, PathBudget, PathStep, View};
 use crate::text::{self, Narrow, Parsed};
 use dovetail_command::budget::{Budget, Limits};
@@ -13,6 +15,7 @@ use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Args;
+use std::collections::BTreeSet;
 
 /// The options NX and XX.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +40,7 @@ impl Write<'_> {
         match self {
             Self::Nothing => return false,
             Self::Whole(value) => store(ctx, key, value, event),
-            Self::Edits(edits) => commit(ctx, key, edits, event),
+            Self::Edits(edits) => apply(ctx, key, edits, event),
         }
         true
     }
@@ -59,7 +62,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         value.bytes = rounded;
     }
 
-    let write = plan_set(
+    let (write, is_disputed) = plan_set(
         ctx,
         &budget_of(ctx, args),
         root,
@@ -69,7 +72,9 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )?;
     let is_done = write.perform(ctx, &key, "json.set");
 
-    if is_done && args.iter_from(4).any(|arg| is(arg, "fpha")) {
+    if is_done && is_disputed {
+        propagate_document(ctx, &key);
+    } else if is_done && args.iter_from(4).any(|arg| is(arg, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
         let json = text::text_of(ValueRef::packed(&value.bytes));
         ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
@@ -123,6 +128,7 @@ fn format_option(ctx: &Ctx<'_>, arg: &[u8], options: &mut Options<'_>) -> Outcom
 }
 
 /// Plans to store `value` at the path `arg` of the document `root`, which is `None` if the key does not exist.
+/// Also returns whether the path [is disputed](Path::is_disputed).
 fn plan_set<'v>(
     ctx: &Ctx<'_>,
     budget: &PathBudget,
@@ -130,26 +136,39 @@ fn plan_set<'v>(
     arg: &[u8],
     value: &'v Parsed,
     condition: Condition,
-) -> Result<Write<'v>, CmdError> {
+) -> Result<(Write<'v>, bool), CmdError> {
     let Some(root) = root else {
         return match condition {
-            Condition::IfExists => Ok(Write::Nothing),
-            _ => create(arg, value),
+            Condition::IfExists => Ok((Write::Nothing, false)),
+            _ => Ok((create(arg, value)?, false)),
         };
     };
 
-    let path = parse_path(arg)?;
+    let path = parse_write_path(ctx, arg)?;
+    let write = plan_at_path(ctx, budget, root, &path, value, condition)?;
+    Ok((write, path.is_disputed()))
+}
+
+/// Plans to store `value` at `path` in a document that exists.
+fn plan_at_path<'v>(
+    ctx: &Ctx<'_>,
+    budget: &PathBudget,
+    root: ValueRef<'_>,
+    path: &Path<'_>,
+    value: &'v Parsed,
+    condition: Condition,
+) -> Result<Write<'v>, CmdError> {
     if path.is_root() && condition != Condition::IfMissing {
         return Ok(Write::Whole(&value.bytes));
     }
 
-    let matches = locate(&path, root, budget)?;
+    let matches = locate(path, root, budget)?;
     // Only a static path, one that has `steps`, can name a new member. So NX with any other path
     // ends in the error of `add_member`, even if the path has matches.
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) => return Ok(Write::Nothing),
         (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
-        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
+        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, path, value),
         (false, _) => check_growth(ctx, budget, root, matches.len(), value.bytes.len())?,
     }
 
@@ -204,8 +223,8 @@ fn add_member<'v>(
 }
 
 /// `JSON.MSET key path value [key path value ...]`. Checks all writes against the documents as they
-/// are, then performs them in order. A write whose path has no place is skipped: either at the
-/// check, or because an earlier write has removed that place.
+/// are, then performs them in order. If the path of one has no place, either at the check or because an
+/// earlier write removes that place, a client gets an error. A replayed command skips that write, as Redis has.
 pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(ctx.arity_error());
@@ -219,66 +238,61 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(key_index + 2), ErrorCode::Omitted)?;
         budget.set_document(key.hash);
-        let write = plan_set(ctx, &budget, root, arg, &value, Condition::Always)?;
-        if !matches!(write, Write::Nothing) {
-            writes.push((key_index, value));
+        match plan_set(ctx, &budget, root, arg, &value, Condition::Always)?.0 {
+            Write::Nothing if ctx.replays_records() => {}
+            Write::Nothing => return Err(NO_PATH),
+            _ => writes.push((key_index, value)),
         }
     }
 
-    // An earlier write may multiply the matches of a later path, so try the writes on copies, and
-    // charge the budget for that. A replayed command was accepted once already.
     if !ctx.replays_records() {
         dry_run(ctx, args, &budget, &writes)?;
     }
 
     // The writes are paid for. From here on, running out of budget would leave some of them undone.
     let paid = PathBudget::new(Budget::new(Limits::NONE));
-    let mut performed = vec![args.get(0)];
+    let mut is_any_disputed = false;
     for (key_index, value) in &writes {
         let key = ctx.key(args.get(*key_index));
         let arg = args.get(key_index + 1);
         let plan = |root| plan_set(ctx, &paid, root, arg, value, Condition::Always);
-        if let Ok(write) = peek(ctx, &key).and_then(plan)
-            && write.perform(ctx, &key, "json.mset")
-        {
-            performed.extend(args.iter_from(*key_index).take(3));
+        if let Ok((write, is_disputed)) = peek(ctx, &key).and_then(plan) {
+            write.perform(ctx, &key, "json.mset");
+            is_any_disputed |= is_disputed;
         }
     }
 
-    // Some writes were performed, but not all. `performed` begins with the command's name.
-    let is_partial = (2..args.len()).contains(&performed.len());
-    if is_partial {
-        // A replica has other limits, so it might not skip the same writes.
-        ctx.propagate_as(&performed);
+    if is_any_disputed {
+        let keys: BTreeSet<_> = writes
+            .iter()
+            .map(|(key_index, _)| args.get(*key_index))
+            .collect();
+        for key in keys {
+            let key = ctx.key(key);
+            propagate_document(ctx, &key);
+        }
     }
     reply_done(ctx, true)
 }
 
-/// Tries the `writes` of `JSON.MSET` on copies of the documents, to charge costs that the first
-/// check could not see: an earlier write to the same key may multiply the matches of a later path.
-/// Each write comes with the index of its key in `args`.
+/// Tries the `writes` of `JSON.MSET` on copies of the documents, to find what the first check could not see: an
+/// earlier write to the same key may multiply the matches of a later path, or remove its place. Each write comes with
+/// the index of its key in `args`.
 fn dry_run(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
     budget: &PathBudget,
     writes: &[(usize, Parsed)],
 ) -> Outcome {
-    // A query is a path that is not static, so it can have many matches.
-    let is_query = |(key_index, _): &(usize, Parsed)| {
-        parse_path(args.get(key_index + 1)).is_ok_and(|path| path.steps().is_none())
-    };
-    if !writes.iter().skip(1).any(is_query) {
-        return Ok(());
-    }
-
     let mut by_key: Vec<_> = writes.iter().collect();
     by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
     for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
-        let key = ctx.key(args.get(writes[0].0));
-        if !writes[1..].iter().copied().any(is_query) {
+        let paths = writes.iter().map(|(key_index, _)| args.get(key_index + 1));
+        if writes.len() == 1 || are_independent(paths)? {
             continue;
         }
         // A new key accepts only the path of the root.
+        let key = ctx.key(args.get(writes[0].0));
         let Some(root) = peek(ctx, &key)? else {
             continue;
         };
@@ -289,7 +303,30 @@ fn dry_run(
     Ok(())
 }
 
-/// Performs `writes` on a copy of the document `root`. Fails only if they exceed a limit.
+/// Whether all `paths` are static, and none can lead through the value that an earlier one replaces.
+fn are_independent<'p>(paths: impl Iterator<Item = &'p [u8]>) -> Result<bool, CmdError> {
+    let mut earlier = BTreeSet::<Vec<Option<Vec<u8>>>>::new();
+    for arg in paths {
+        let path = parse_path(arg)?;
+        let Some(steps) = path.steps() else {
+            return Ok(false);
+        };
+
+        // All indexes count as the same, because `[0]` and `[-1]` can be.
+        let name = |step| match step {
+            PathStep::Name(name) => Some(name.to_vec()),
+            PathStep::Index(_) => None,
+        };
+        let names: Vec<_> = steps.take(DEPTH_MAX + 1).map(name).collect();
+        if (0..names.len()).any(|len| earlier.contains(&names[..len])) {
+            return Ok(false);
+        }
+        earlier.insert(names);
+    }
+    Ok(true)
+}
+
+/// Performs `writes` on a copy of the document `root`. Fails if one exceeds a limit, or has no place.
 fn dry_run_on_copy(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
@@ -313,14 +350,13 @@ fn dry_run_on_copy(
             value,
             Condition::Always,
         );
-        match write {
-            Ok(Write::Whole(value)) => copy = Document::new(value),
-            Ok(Write::Edits(mut edits)) => {
+        match write?.0 {
+            Write::Whole(value) => copy = Document::new(value),
+            Write::Edits(mut edits) => {
                 edit::sort(&mut edits);
                 copy.apply(&edits);
             }
-            Err(error) if error.is_over_budget() || error == GROWS_TOO_MUCH => return Err(error),
-            Ok(Write::Nothing) | Err(_) => {}
+            Write::Nothing => return Err(NO_PATH),
         }
     }
 
@@ -341,24 +377,28 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = parse_json(ctx, args.get(3), ErrorCode::Omitted)?;
     let patch = Patch::new(&value.bytes);
 
-    let write = match root {
-        None => create(arg, &value)?,
+    let (write, is_disputed) = match root {
+        None => (create(arg, &value)?, false),
         Some(root) => {
-            let path = parse_path(arg)?;
+            let path = parse_write_path(ctx, arg)?;
             let budget = budget_of(ctx, args);
             let matches = locate(&path, root, &budget)?;
             check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
             for found in &matches {
                 found.check_depth(ctx, value.depth)?;
             }
-            if matches.is_empty() {
+            let write = if matches.is_empty() {
                 add_member(ctx, root, &path, &value)?
             } else {
                 Write::Edits(patch.edits(matches))
-            }
+            };
+            (write, path.is_disputed())
         }
     };
 
     let is_done = write.perform(ctx, &key, "json.merge");
+    if is_done && is_disputed {
+        propagate_document(ctx, &key);
+    }
     reply_done(ctx, is_done)
 }

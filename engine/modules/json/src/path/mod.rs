@@ -11,17 +11,20 @@ mod evaluate;
 mod node;
 mod number;
 mod parse;
+mod rules;
 mod step;
 mod syntax;
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::ControlFlow;
 
 use dovetail_command::budget::OverBudget;
 pub use evaluate::PathBudget;
 pub use node::{Node, Number, Value, View};
+pub(crate) use rules::Rules;
 use step::PlainSteps;
 pub use step::{Index, PathStep};
 use syntax::{Segment, Term};
@@ -38,6 +41,8 @@ pub enum PathError {
     },
     /// The path exceeds a limit. The text completes the sentence "the path ...".
     Limit(&'static str),
+    /// A filter has a regular expression that is invalid.
+    InvalidPattern,
     /// The command is over its budget.
     OverBudget(OverBudget),
     /// A computed path was given where the locations of matches are needed.
@@ -49,6 +54,7 @@ impl fmt::Display for PathError {
         match self {
             Self::Syntax { position, problem } => write!(out, "Error at position {position}: {problem}"),
             Self::Limit(limit) => write!(out, "ERR the path {limit}"),
+            Self::InvalidPattern => out.write_str("ERR the path uses an invalid regular expression"),
             Self::OverBudget(over) => over.fmt(out),
             Self::Computed => out.write_str(
                 "ERR computed/projection expressions are only supported by JSON.GET/JSON.MGET/JSON.RESP",
@@ -67,6 +73,9 @@ pub type Visit<'v, N> = &'v mut dyn FnMut(N, &[usize]) -> ControlFlow<()>;
 pub struct Path<'p> {
     is_legacy: bool,
     parsed: ParsedPath<'p>,
+    rules: Rules,
+    /// See [`Self::is_disputed`].
+    is_disputed: Cell<bool>,
 }
 
 #[derive(Debug)]
@@ -102,15 +111,35 @@ impl<'p> Path<'p> {
     /// # Errors
     /// The text is not a path, or exceeds a limit.
     pub fn parse(text: &'p str) -> Result<Self, PathError> {
+        Self::with_rules(text, Rules::Read)
+    }
+
+    /// Like [`Self::parse`], for a path that is evaluated by `rules`.
+    pub(crate) fn with_rules(text: &'p str, rules: Rules) -> Result<Self, PathError> {
         let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
-        let (parsed, is_legacy) = match PlainSteps::of(text.as_bytes(), is_legacy) {
+        // Only the evaluator of trees knows the rules for negative indexes.
+        let needs_tree = rules.is_replay() && text.contains("[-");
+        let plain = PlainSteps::of(text.as_bytes(), is_legacy).filter(|_| !needs_tree);
+        let (parsed, is_legacy) = match plain {
             Some(steps) => (ParsedPath::Plain(steps), is_legacy),
             None => {
                 let (term, is_legacy) = parse::parse(text)?;
                 (ParsedPath::Tree(Box::new(term)), is_legacy)
             }
         };
-        Ok(Self { is_legacy, parsed })
+
+        let is_disputed = rules != Rules::Read && rules::is_spelling_disputed(text);
+        Ok(Self {
+            is_legacy,
+            parsed,
+            rules,
+            is_disputed: Cell::new(is_disputed),
+        })
+    }
+
+    /// Returns true if other [`Rules`] could select other values than the evaluations so far have.
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.is_disputed.get()
     }
 
     /// Returns true for the legacy dialect, for which commands reply with one value instead of an
@@ -152,12 +181,8 @@ impl<'p> Path<'p> {
         let steps = match &self.parsed {
             ParsedPath::Plain(steps) => *steps,
             ParsedPath::Tree(term) => {
-                return evaluate::select(
-                    term.as_query().ok_or(PathError::Computed)?,
-                    root,
-                    budget,
-                    visit,
-                );
+                let query = term.as_query().ok_or(PathError::Computed)?;
+                return evaluate::select(self, query, root, budget, visit);
             }
         };
 
@@ -185,7 +210,9 @@ impl<'p> Path<'p> {
         budget: &PathBudget,
     ) -> Result<Vec<Value>, PathError> {
         match &self.parsed {
-            ParsedPath::Tree(term) if self.is_computed() => evaluate::compute(term, root, budget),
+            ParsedPath::Tree(term) if self.is_computed() => {
+                evaluate::compute(self, term, root, budget)
+            }
             _ => Ok(Vec::new()),
         }
     }

@@ -30,8 +30,6 @@ impl PathStep<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Index {
     pub(super) value: i64,
-    /// True in the legacy dialect, where an index before the first element selects that element.
-    pub(super) clamps: bool,
 }
 
 impl Index {
@@ -40,7 +38,6 @@ impl Index {
         let distance = usize::try_from(self.value.unsigned_abs()).unwrap_or(usize::MAX);
         let position = match self.value {
             0.. => distance,
-            _ if self.clamps => length.saturating_sub(distance),
             _ => length.checked_sub(distance)?,
         };
         (position < length).then_some(position)
@@ -72,7 +69,6 @@ pub(super) fn is_name_byte(byte: u8) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlainSteps<'p> {
     rest: &'p [u8],
-    is_legacy: bool,
 }
 
 impl<'p> PlainSteps<'p> {
@@ -85,7 +81,7 @@ impl<'p> PlainSteps<'p> {
             [b'$', rest @ ..] if !text.ends_with(b"~") => rest,
             _ => return None,
         };
-        let steps = Self { rest, is_legacy };
+        let steps = Self { rest };
         let mut trial = steps;
         // Only the first name of a legacy path comes without a dot.
         while trial.next().is_some() && matches!(trial.rest, [b'.' | b'[', ..]) {}
@@ -93,7 +89,7 @@ impl<'p> PlainSteps<'p> {
     }
 
     /// Reads the step after a `[`, and returns it with the text after its `]`.
-    fn bracket(&self, text: &'p [u8]) -> Option<(PathStep<'p>, &'p [u8])> {
+    fn bracket(text: &'p [u8]) -> Option<(PathStep<'p>, &'p [u8])> {
         if let [quote @ (b'\'' | b'"'), text @ ..] = text {
             let end = text
                 .iter()
@@ -122,7 +118,6 @@ impl<'p> PlainSteps<'p> {
         let rest = text[count..].strip_prefix(b"]")?;
         let index = Index {
             value: sign * value,
-            clamps: self.is_legacy,
         };
         Some((PathStep::Index(index), rest))
     }
@@ -134,7 +129,7 @@ impl<'p> Iterator for PlainSteps<'p> {
     fn next(&mut self) -> Option<PathStep<'p>> {
         let (step, rest) = match self.rest {
             [] => return None,
-            [b'[', text @ ..] => self.bracket(text)?,
+            [b'[', text @ ..] => Self::bracket(text)?,
             [b'.', text @ ..] | text => {
                 let end = text.iter().position(|&byte| !is_name_byte(byte));
                 let (name, rest) = text.split_at(end.unwrap_or(text.len()));

@@ -12,6 +12,8 @@ pub(crate) struct Batch {
     /// The number of hits that the shard has found since its last answer.
     pub(crate) hits: u64,
     pub(crate) has_more: bool,
+    /// Whether `search-max-prefix-expansions` has left out words.
+    pub(crate) is_capped: bool,
     pub(crate) rows: Vec<u8>,
 }
 
@@ -26,6 +28,8 @@ pub(super) struct Feed {
     taken: usize,
     /// How many more hits of the shards may be added to the total of the reply.
     countable: u64,
+    /// Whether any batch [was capped](Batch::is_capped).
+    pub(super) is_capped: bool,
 }
 
 impl Feed {
@@ -61,6 +65,7 @@ impl Feed {
             self.batches.push_back((position, batch.rows));
         }
 
+        self.is_capped |= batch.is_capped;
         let hits = batch.hits.min(self.countable);
         self.countable -= hits;
         Ok(hits)

@@ -557,6 +557,7 @@ impl Aggregation {
         };
 
         if let Some(feed) = &mut self.feed {
+            page.rows.is_capped = feed.is_capped;
             return self.pipeline.read_feed(feed, &mut context, page, steps);
         }
 
@@ -564,6 +565,7 @@ impl Aggregation {
             let progress = self
                 .pipeline
                 .read_search(search, &mut context, page, steps)?;
+            page.rows.is_capped |= search.is_capped();
             if progress == Progress::More && !page.is_full() {
                 return Ok(Progress::More);
             }

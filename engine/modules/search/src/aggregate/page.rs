@@ -88,12 +88,16 @@ impl Page {
         self.rows.end_row(&mut costs.claim)
     }
 
-    /// Writes the answer of a shard: the count, whether more may follow, and the packed rows.
+    /// Writes the answer of a shard: the count, whether more may follow, and the packed rows. A last 1 follows if
+    /// `search-max-prefix-expansions` has left out words.
     pub(crate) fn reply_batch(&self, reply: &mut Reply<'_>) {
-        reply.array(3);
+        reply.array(3 + usize::from(self.rows.is_capped));
         reply.unsigned(self.count);
         reply.integer(self.is_full().into());
         reply.bulk_or_null(self.batch.as_ref().map(|(packed, _)| packed));
+        if self.rows.is_capped {
+            reply.integer(1);
+        }
     }
 
     /// Writes the total and the rows: see [`Rows::reply`].
@@ -112,7 +116,7 @@ impl Page {
         reply.array(self.rows.len);
         reply.buf.append(&mut self.rows.buf);
         reply.simple("warnings");
-        reply.array(0);
+        self.rows.reply_warnings(reply);
         reply.simple("execution_time");
         reply.double(millis);
     }

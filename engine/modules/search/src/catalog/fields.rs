@@ -73,13 +73,15 @@ impl FieldState {
         self.strings.get(doc)?.as_ref()
     }
 
-    /// Replaces the values of `doc` by `buffers.values`. Text is only added to `buffers.texts`.
+    /// Replaces the values of `doc` by `buffers.values`. Text is only added to `buffers.texts`. Returns why a value
+    /// was left out, if one does not fit the field.
     pub(super) fn put(
         &mut self,
         doc: DocId,
         field: &Field,
         buffers: &mut Buffers,
-    ) -> Result<(), String> {
+    ) -> Option<String> {
+        let mut misfit = buffers.values.misfit.take();
         if field.is_sortable {
             self.put_sort_value(doc, field, &buffers.values);
         }
@@ -89,7 +91,7 @@ impl FieldState {
         let indexed: Vec<_> = match field.kind {
             FieldKind::Text(_) => {
                 buffers.texts.add(field, values);
-                return Ok(());
+                return misfit;
             }
             FieldKind::Tag(tags) => {
                 let keeps_case = tags.is_case_sensitive;
@@ -108,21 +110,28 @@ impl FieldState {
                 values.numbers.iter().copied().map(Value::Number).collect()
             }
             FieldKind::Geo => {
-                let point = |text| geo::parse(text).map(Value::GeoPoint);
-                let points = values.strings().map(point);
-                points.collect::<Option<_>>().ok_or("Invalid geo string")?
+                let point = |text| geo::parse(text).ok_or_else(|| "Invalid geo string".to_owned());
+                let points = values
+                    .strings()
+                    .map(|text| point(text).map(Value::GeoPoint));
+                fitting(points, &mut misfit)
             }
             FieldKind::Shape { .. } => {
-                let parsed: Result<_, _> = values.strings().map(shapes::parse).collect();
-                parsed_shapes =
-                    parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
+                let shape = |text| {
+                    shapes::parse(text).map_err(|error| format!("Error indexing geoshape: {error}"))
+                };
+                parsed_shapes = fitting(values.strings().map(shape), &mut misfit);
                 parsed_shapes.iter().map(Value::Shape).collect()
             }
             FieldKind::Vector(_, settings) => {
                 let vectors = values
                     .strings()
                     .map(|bytes| vector(bytes, settings.bytes()));
-                vectors.collect::<Result<_, _>>()?
+                let vectors = fitting(vectors, &mut misfit);
+                if misfit.is_some() {
+                    return misfit;
+                }
+                vectors
             }
         };
 
@@ -130,7 +139,7 @@ impl FieldState {
         if let Some(member) = &mut self.member {
             replace(member.as_mut(), doc, &indexed);
         }
-        Ok(())
+        misfit
     }
 
     /// Stores the first of `values` as the text by which `doc` is sorted.
@@ -191,6 +200,21 @@ pub(super) fn replace(member: &mut dyn FieldIndex, doc: DocId, values: &[Value<'
         [] => member.remove(doc),
         _ => member.replace(doc, values),
     }
+}
+
+/// The values that are valid. The first error goes to `misfit`, unless that has one.
+fn fitting<T>(
+    values: impl Iterator<Item = Result<T, String>>,
+    misfit: &mut Option<String>,
+) -> Vec<T> {
+    let mut valid = Vec::new();
+    for value in values {
+        match value {
+            Ok(value) => valid.push(value),
+            Err(problem) => _ = misfit.get_or_insert(problem),
+        }
+    }
+    valid
 }
 
 fn vector(blob: &[u8], expected: usize) -> Result<Value<'_>, String> {

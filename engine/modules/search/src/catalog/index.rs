@@ -82,7 +82,8 @@ pub(crate) struct Index {
     was_scanned: bool,
     /// Whether the work that the indexes of fields have deferred during a scan may still go on.
     is_catching_up: bool,
-    /// The keys whose cold values could not be read. They may be documents.
+    /// The keys that may be documents, but whose cold values could not be read, or which exceed a limit. Queries fail
+    /// while there is one, because their results could lack it.
     unread: BTreeSet<Vec<u8>>,
     /// Changed keys that other indexes have left no time for; see [`Self::defer`].
     deferred: BTreeSet<Vec<u8>>,
@@ -429,19 +430,19 @@ impl Index {
                 Some(source) if self.passes_filter(key, &source) => {
                     self.put(key, &source, buffers, sequence, &budget)
                 }
-                _ => false,
+                _ => Ok(false),
             };
             buffers.spent += DOCUMENT_STEPS + budget.steps();
-            is_put
+            is_put.map_err(|problem| too_costly(key, &problem))
         };
         let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
         let outcome = match (entry, paths) {
             (None, _) => Ok(false),
-            (Some(entry), Some(paths)) => with_fields(keyspace, entry, &paths, put),
-            (Some(entry), None) => with_value(keyspace, entry, put),
+            (Some(entry), Some(paths)) => with_fields(keyspace, entry, &paths, put).flatten(),
+            (Some(entry), None) => with_value(keyspace, entry, put).flatten(),
         };
 
-        // The value could not be read. Remember the key for a retry, and count the failure once.
+        // Remember the key for a retry, and count the failure once.
         if let Err(error) = &outcome {
             if self.unread.insert(key.to_vec()) {
                 self.failures
@@ -460,7 +461,7 @@ impl Index {
         outcome
     }
 
-    /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
+    /// As for a write in Redis, a FILTER that cannot be evaluated, as when a field is missing, lets the key pass.
     fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
         self.schema.filter.as_ref().is_none_or(|filter| {
             let budget = &RowBudget::default();
@@ -476,11 +477,12 @@ impl Index {
                     None => load(name),
                 }
             });
-            result.is_ok_and(|value| value.is_true())
+            result.ok().is_none_or(|value| value.is_true())
         })
     }
 
-    /// Indexes all fields. Returns false if a value cannot be indexed; the caller must then remove the document.
+    /// Indexes all fields. Returns false if the key has an invalid vector, and an error if it exceeds a limit. The caller
+    /// must then remove the document.
     fn put(
         &mut self,
         key: &[u8],
@@ -488,7 +490,7 @@ impl Index {
         buffers: &mut Buffers,
         sequence: Sequence,
         budget: &RowBudget,
-    ) -> bool {
+    ) -> Result<bool, String> {
         let mut existing = self.documents.doc_of(key);
         let old_position = existing.map(|doc| self.documents.position_of(doc));
         // A running query must keep its version of the document, so the new one gets another id.
@@ -498,16 +500,11 @@ impl Index {
         let doc = existing.unwrap_or_else(|| self.documents.add(key));
 
         let mut checksum = self.documents.hasher();
-        if !self.put_fields(doc, key, source, buffers, &mut checksum, budget) {
-            return false;
+        if !self.put_fields(doc, key, source, buffers, &mut checksum, budget)? {
+            return Ok(false);
         }
-        match buffers.texts.admit(source, &self.schema, budget) {
-            Ok(language) => self.put_texts(doc, language, &mut buffers.texts),
-            Err(error) => {
-                self.failures.note(&error, key);
-                return false;
-            }
-        }
+        let language = buffers.texts.admit(source, &self.schema, budget)?;
+        self.put_texts(doc, language, &mut buffers.texts);
         self.put_score_and_payload(doc, source);
 
         // A write that leaves the indexed values as they are, such as EXPIRE, must not move the
@@ -522,11 +519,11 @@ impl Index {
             _ => None,
         };
         self.documents.set_position(doc, kept_sequence, checksum);
-        true
+        Ok(true)
     }
 
     /// Gives the value of each field to its index, and adds it to `checksum`. Texts are only
-    /// collected in `buffers.texts`. Returns false if a value makes the whole document invalid.
+    /// collected in `buffers.texts`. For the result, see [`Self::put`].
     fn put_fields(
         &mut self,
         doc: DocId,
@@ -535,31 +532,29 @@ impl Index {
         buffers: &mut Buffers,
         checksum: &mut impl Hasher,
         budget: &RowBudget,
-    ) -> bool {
+    ) -> Result<bool, String> {
         buffers.texts.clear();
         let fields = self.schema.fields.iter().zip(&mut self.fields);
         for (field_index, (field, state)) in fields.enumerate() {
             let has_field = source.read(field, &mut buffers.values, budget);
             hash_field(field_index, &has_field, &buffers.values, checksum);
-            if field.indexes_missing {
-                match has_field {
-                    Ok(false) => state.missing.insert(doc),
-                    _ => state.missing.remove(doc),
-                };
+            let has_field = has_field?;
+            if field.indexes_missing && !has_field {
+                state.missing.insert(doc);
+            } else if field.indexes_missing {
+                state.missing.remove(doc);
             }
 
-            // An invalid shape leaves its field empty, but does not refuse the document.
-            let is_tolerant = has_field.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
-            if let Err(error) = has_field.and_then(|_| state.put(doc, field, buffers)) {
-                state.failures.note(&error, key);
-                self.failures.note(&error, key);
-                state.remove(doc);
-                if !is_tolerant {
-                    return false;
+            if let Some(misfit) = state.put(doc, field, buffers) {
+                state.failures.note(&misfit, key);
+                self.failures.note(&misfit, key);
+                // The migrations of RedisVL count on the absence of a document with an invalid vector.
+                if matches!(field.kind, FieldKind::Vector(..)) {
+                    return Ok(false);
                 }
             }
         }
-        true
+        Ok(true)
     }
 
     /// Stores the values of SCORE_FIELD and PAYLOAD_FIELD in the record of `doc`.
@@ -827,6 +822,16 @@ impl Index {
         assert_eq!(documents, listed, "each document is a key");
         assert_eq!(length, self.documents.total_length, "the sum of lengths");
     }
+}
+
+/// The error of all queries while `key` exceeds a limit of indexing.
+fn too_costly(key: &[u8], problem: &str) -> CmdError {
+    /// The most bytes of the key that the error shows.
+    const QUOTED_MAX: usize = 128;
+    let key = key[..key.len().min(QUOTED_MAX)].escape_ascii();
+    CmdError::text(format!(
+        "ERR the key '{key}' cannot be indexed; change or delete it, or change the index: {problem}"
+    ))
 }
 
 /// The steps that a scan counts for the document that it has just indexed.

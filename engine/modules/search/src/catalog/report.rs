@@ -284,7 +284,7 @@ impl Catalog {
                 name: "index-failures",
                 text: failing.map(|count| {
                     format!(
-                        "Indexing a document has failed {count} times recently, so searches miss documents. INFO search \
+                        "Indexing a document has failed {count} times recently, so searches miss its invalid values. INFO search \
                          names the indexes, and FT.INFO the last key and its error"
                     )
                 }),

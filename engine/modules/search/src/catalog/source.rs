@@ -45,6 +45,8 @@ pub(super) struct Values {
     pub(super) numbers: Vec<f64>,
     /// Whether a JSONPath has given an array or several matches.
     pub(super) is_list: bool,
+    /// Why a value was left out, if one does not fit the type of the field.
+    pub(super) misfit: Option<String>,
     bytes: Vec<u8>,
     /// Where each string ends in `bytes`.
     ends: Vec<usize>,
@@ -53,6 +55,7 @@ pub(super) struct Values {
 impl Values {
     pub(super) fn clear(&mut self) {
         self.is_list = false;
+        self.misfit = None;
         self.numbers.clear();
         self.numbers.shrink_to(KEPT_CAPACITY);
         self.bytes.clear();
@@ -73,7 +76,12 @@ impl Values {
             .map(move |&end| &self.bytes[std::mem::replace(&mut start, end)..end])
     }
 
-    /// Adds the value of a JSONPath that has a single match. Fails if its type does not fit `kind`.
+    /// Notes why a value is left out.
+    pub(super) fn skip(&mut self, problem: impl Into<String>) {
+        self.misfit.get_or_insert_with(|| problem.into());
+    }
+
+    /// Adds the value of a JSONPath that has a single match, if its type fits `kind`.
     fn add_match(
         &mut self,
         node: ValueRef<'_>,
@@ -102,7 +110,8 @@ impl Values {
             (View::Number(_), _) => "Numeric type can represent only NUMERIC field",
             (View::Object, _) => "Object type can represent only GEOMETRY fields",
         };
-        Err(format!("Invalid JSON type: {problem}"))
+        self.skip(format!("Invalid JSON type: {problem}"));
+        Ok(())
     }
 
     /// Adds one of several values.
@@ -123,11 +132,15 @@ impl Values {
             (View::Null, _) => {}
             (View::Number(number), FieldKind::Numeric) => self.numbers.push(float(number)),
             (_, FieldKind::Numeric) => {
-                return Err("NUMERIC fields can only contain numeric or nulls".into());
+                self.skip("NUMERIC fields can only contain numeric or nulls")
             }
-            (_, FieldKind::Vector(_, settings)) => self.add_vector(node, settings)?,
+            (_, FieldKind::Vector(_, settings)) => {
+                if let Err(problem) = self.add_vector(node, settings) {
+                    self.skip(problem);
+                }
+            }
             (View::String(text), _) => self.push(text),
-            _ => return Err("TEXT/TAG fields can only contain strings or nulls".into()),
+            _ => self.skip("TEXT/TAG fields can only contain strings or nulls"),
         }
         Ok(())
     }
@@ -162,7 +175,7 @@ impl Values {
 
 impl Hash for Values {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.is_list.hash(state);
+        (self.is_list, self.misfit.is_some()).hash(state);
         self.numbers
             .iter()
             .for_each(|number| number.to_bits().hash(state));
@@ -208,16 +221,14 @@ impl<'e> Source<'e> {
         }))
     }
 
-    /// The language of the document. Fails if its LANGUAGE_FIELD names one that cannot be served, and the schema has text.
-    pub(crate) fn language(&self, schema: &Schema) -> Result<Language, String> {
-        let name = text_at(self, schema.language_field.as_deref());
+    /// The language of the document: the one that its LANGUAGE_FIELD names if this build serves it, or else the index's.
+    pub(crate) fn language(&self, schema: &Schema) -> Language {
         let has_text = || schema.fields.iter().any(|field| field.text_bit() != 0);
-        let Some(name) = name.filter(|name| !name.is_empty() && has_text()) else {
-            return Ok(schema.language);
-        };
-        let own = Language::from_name(&name).or_else(|| Language::from_tag(&name));
-        let own = own.ok_or_else(|| format!("Unsupported language `{}`", utf8_lossy(&name)))?;
-        own.check_feature().map(|()| own)
+        text_at(self, schema.language_field.as_deref())
+            .filter(|_| has_text())
+            .and_then(|name| Language::from_name(&name).or_else(|| Language::from_tag(&name)))
+            .filter(|language| language.check_feature().is_ok())
+            .unwrap_or(schema.language)
     }
 
     /// The bytes of input that it counts as. They do not depend on its encoding, so all servers get the same.
@@ -250,8 +261,8 @@ impl<'e> Source<'e> {
         }
     }
 
-    /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it cannot be
-    /// indexed.
+    /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it exceeds a
+    /// limit.
     pub(super) fn read(
         &self,
         field: &Field,
@@ -301,7 +312,10 @@ impl<'e> Source<'e> {
                 with_text(item, |text| {
                     charge_for_value(text.len(), budget)?;
                     match field.kind {
-                        FieldKind::Numeric => values.numbers.push(number(text)?),
+                        FieldKind::Numeric => match number(text) {
+                            Ok(number) => values.numbers.push(number),
+                            Err(problem) => values.skip(problem),
+                        },
                         _ => values.push(text),
                     }
                     Ok(true)

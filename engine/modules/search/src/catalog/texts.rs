@@ -49,7 +49,7 @@ impl Texts {
         schema: &Schema,
         budget: &RowBudget,
     ) -> Result<Language, String> {
-        let language = source.language(schema)?;
+        let language = source.language(schema);
         source.within(budget, || {
             self.charge_for_synonyms(&schema.synonyms, language, budget)
         })?;

@@ -136,7 +136,10 @@ pub(super) fn receive(running: &mut Running, answers: Answers) -> Outcome {
 /// Reads what [`Page::reply_batch`] has written.
 fn batch_of(from: NodeId, answer: Value) -> Option<Batch> {
     use Value::{Array, Bulk, Integer};
-    let Array(parts) = answer else { return None };
+    let Array(mut parts) = answer else {
+        return None;
+    };
+    let is_capped = parts.len() == 4 && parts.pop()? == Integer(1);
     let parts: [Value; 3] = parts.try_into().ok()?;
     let [Integer(hits @ 0..), Integer(more), Bulk(rows)] = parts else {
         return None;
@@ -145,6 +148,7 @@ fn batch_of(from: NodeId, answer: Value) -> Option<Batch> {
         from,
         hits: hits.cast_unsigned(),
         has_more: more != 0,
+        is_capped,
         rows,
     })
 }

@@ -476,7 +476,7 @@ fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'s
         b"MAXSEARCHRESULTS" => config.max_search_results = limit()?,
         b"MAXAGGREGATERESULTS" => config.max_aggregate_results = limit()?,
         b"MINPREFIX" => config.min_prefix = at_least(1)?,
-        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = at_least(1)?,
+        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = at_least(0)?,
         b"TIMEOUT" => config.timeout_ms = at_least(0)?,
         b"ON_TIMEOUT" => {
             let mut policies = OnSearchTimeout::VALUES.iter();

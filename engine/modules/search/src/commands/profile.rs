@@ -7,7 +7,7 @@ use super::search::Job;
 use super::stats::counted;
 use super::valkey;
 use crate::aggregate::RowSource;
-use crate::matching::{Search, begin_profile, elapsed_millis, named};
+use crate::matching::{CAPPED, Search, begin_profile, elapsed_millis, named};
 use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
 use dovetail_command::module::shards;
 use dovetail_command::options::is;
@@ -70,7 +70,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> 
     if is(args.get(2), "search") {
         let mut job = Job::run(ctx, args, query_at, None, continuation)?;
         begin(&mut ctx.reply);
-        job.page.finish(job.search.hits(), &mut ctx.reply);
+        job.page.finish(&job.search, &mut ctx.reply);
         write(ctx, &[&job.search], &[], is_limited(args));
         return Ok(());
     }
@@ -140,7 +140,9 @@ fn write(ctx: &mut Ctx<'_>, searches: &[&Search], stages: &[(&str, u64)], is_lim
     reply.map(4);
     reply.simple("Total profile time");
     reply.double(millis);
-    for text in ["Warning", "None", "Iterators profile"] {
+    let is_capped = searches.iter().any(|search| search.is_capped());
+    let warning = if is_capped { CAPPED } else { "None" };
+    for text in ["Warning", warning, "Iterators profile"] {
         reply.simple(text);
     }
 

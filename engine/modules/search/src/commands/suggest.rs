@@ -16,6 +16,10 @@ const LOGARITHMIC: &str = "O(log(N)) for N suggestions";
 /// The most characters in a prefix.
 const PREFIX_MAX: usize = 99;
 
+const NOT_STORABLE: CmdError = CmdError::fixed(
+    "ERR a suggestion needs a score other than 0, and a text of 1 to 255 characters without NUL",
+);
+
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.sugadd", -4, add)
         .of(Group::Search, SINCE, LOGARITHMIC)
@@ -56,8 +60,8 @@ fn suggestions_of(entry: Entry<'_>) -> Result<&Suggestions, CmdError> {
     boxed(entry).ok_or(CmdError::WrongType)
 }
 
-/// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`. As in Redis, the score 0 and a text that is
-/// empty or too long add nothing, but still create the key.
+/// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`. In Redis, the score 0 and a text that is empty or
+/// too long add nothing, but still create the key. So they do in a replayed change, while a client gets an error.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut increments = false;
     let mut payload = [].as_slice();
@@ -79,6 +83,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let key = ctx.key(args.get(1));
     let text = args.get(2);
+    let is_replayed = ctx.replays_records();
     let change = |suggestions: &mut Suggestions| {
         let new = match suggestions.get(text) {
             Some(old) if increments => old.score + score,
@@ -89,6 +94,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         if score != 0.0 && Suggestions::accepts(text) {
             suggestions.set(text, new, payload);
+        } else if !is_replayed && !(increments && suggestions.get(text).is_some()) {
+            return Err(NOT_STORABLE);
         }
         Ok(suggestions.len())
     };

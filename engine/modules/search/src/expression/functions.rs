@@ -7,9 +7,6 @@ use dovetail_indexes::geo;
 use dovetail_seam::index::Point;
 use std::ops::RangeInclusive;
 
-/// The most parts that `split` returns.
-const PARTS_MAX: usize = 1024;
-
 /// A value, or the text of an error.
 type Outcome = Result<Value, String>;
 
@@ -287,9 +284,13 @@ fn split(call: &Call<'_>) -> Outcome {
     let parts = text.split(separates).filter_map(|part| {
         let first = part.iter().position(|byte| !is_stripped(byte))?;
         let last = part.iter().rposition(|byte| !is_stripped(byte))?;
-        Some(Value::text(&part[first..=last]))
+        Some(&part[first..=last])
     });
-    Ok(Value::List(parts.take(PARTS_MAX).collect()))
+
+    // A short part takes many times its bytes.
+    call.budget
+        .reserve(parts.clone().count() * size_of::<Value>())?;
+    Ok(Value::List(parts.map(Value::text).collect()))
 }
 
 /// The number that a text spells.

@@ -36,7 +36,7 @@ mod top;
 pub(crate) use leaders::Leaders;
 pub(crate) use report::begin_profile;
 pub(crate) use request::{BAD_DIALECT, Request, Scores, default_dialect, read_list};
-pub(crate) use results::{Rows, elapsed_millis, named};
+pub(crate) use results::{CAPPED, Rows, elapsed_millis, named};
 pub(crate) use search::{Hit, Search};
 
 use dovetail_seam::index::Steps;

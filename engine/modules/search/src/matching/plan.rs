@@ -12,10 +12,13 @@ use dovetail_seam::index::{
 };
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::num::NonZeroU64;
 use std::ops::ControlFlow;
 
 /// The most terms and tags into which a query is expanded.
 const TERMS_MAX: usize = 100_000;
+/// The memory of a term in a plan, besides its text and its documents.
+const TERM_BYTES: usize = size_of::<Part>() + size_of::<Rest>();
 /// The steps that each point of a query's polygon adds to the check of a document.
 const POLYGON_POINT_STEPS: u64 = 4;
 
@@ -50,7 +53,8 @@ pub(super) fn inverted_index(index: &Index, field: Option<usize>) -> Option<&dyn
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) min_prefix: u64,
-    pub(super) max_expansions: u64,
+    /// `None` if a pattern stands for all its terms.
+    pub(super) max_expansions: Option<NonZeroU64>,
 }
 
 /// The search for the terms of all patterns of a query.
@@ -60,12 +64,14 @@ pub(super) struct Expansion {
     patterns: Vec<(Option<usize>, Pattern)>,
     /// The terms of all patterns, each with the position of its pattern.
     terms: Vec<(usize, Term)>,
-    /// The pattern that is being expanded, and how many terms it has so far.
+    /// The pattern that is being expanded, and how many terms it has so far, with one that the cap has left out.
     next: usize,
     count: u64,
     /// See [`narrowed`].
     pass: u8,
     from: Resume,
+    /// Whether MAXPREFIXEXPANSIONS has left out a term.
+    pub(super) is_capped: bool,
 }
 
 /// The pattern for an early `pass` over the terms of `pattern`; `None` for the last pass, which takes the rest. The word
@@ -79,6 +85,13 @@ fn narrowed(pattern: &Pattern, pass: u8) -> Option<Pattern> {
             Some(Pattern::Fuzzy(word.clone(), pass))
         }
         _ => None,
+    }
+}
+
+impl Bounds {
+    /// Whether a pattern may not have `count` terms.
+    fn are_exceeded_by(self, count: u64) -> bool {
+        self.max_expansions.is_some_and(|most| count > most.get())
     }
 }
 
@@ -121,9 +134,11 @@ impl Expansion {
         steps: &mut Steps,
     ) -> Result<Progress, String> {
         while let Some((_, pattern)) = self.patterns.get(self.next) {
-            // Some patterns take several passes: the word itself first, then ever more distant
-            // terms, so that the limit cuts off the worst. `narrow` is `None` in the last pass.
-            let narrow = narrowed(pattern, self.pass);
+            // With a cap, some patterns take several passes: the word itself first, then ever more
+            // distant terms, so that the cap cuts off the worst. `narrow` is `None` in the last pass.
+            let narrow = bounds
+                .max_expansions
+                .and_then(|_| narrowed(pattern, self.pass));
             let terms_before = self.terms.len();
             let progress = if is_too_short(pattern, bounds.min_prefix) {
                 Progress::Done
@@ -131,7 +146,10 @@ impl Expansion {
                 self.collect_terms(index, counter, narrow.as_ref(), bounds, budget, steps)?
             };
             if self.terms.len() > TERMS_MAX {
-                return Err(format!("The query stands for more than {TERMS_MAX} words"));
+                return Err(format!(
+                    "The query stands for more than {TERMS_MAX} words. Make it more specific, or set \
+                     search-max-prefix-expansions to search only some of the words"
+                ));
             }
 
             let new_terms = (self.terms.len() - terms_before) as u64;
@@ -139,7 +157,9 @@ impl Expansion {
             if progress == Progress::More {
                 return Ok(progress);
             }
-            self.end_pass(narrow.is_none() || self.count >= bounds.max_expansions);
+            let is_capped = bounds.are_exceeded_by(self.count);
+            self.is_capped |= is_capped;
+            self.end_pass(narrow.is_none() || is_capped);
             if !may_go_on {
                 return Ok(Progress::More);
             }
@@ -181,7 +201,11 @@ impl Expansion {
             if is_wanted(token.text)
                 && let documents @ 1.. = counter.count(inverted, token, &mut counting_steps)
             {
-                reserved = budget.hold((size_of::<Part>() + token.text.len()) as u64);
+                self.count += 1;
+                if bounds.are_exceeded_by(self.count) {
+                    return ControlFlow::Break(());
+                }
+                reserved = budget.hold((TERM_BYTES + token.text.len()) as u64);
                 if reserved.is_err() {
                     return ControlFlow::Break(());
                 }
@@ -192,9 +216,8 @@ impl Expansion {
                     documents,
                 };
                 self.terms.push((self.next, term));
-                self.count += 1;
             }
-            if self.count < bounds.max_expansions && self.terms.len() <= TERMS_MAX {
+            if self.terms.len() <= TERMS_MAX {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())

@@ -8,6 +8,9 @@ use dovetail_resp::{Reply, ReplyBuf};
 /// The least size of a piece; see [`Rows::end_row`].
 const PIECE_BYTES: usize = 120 << 10;
 
+/// The warning of Redis for a query that `search-max-prefix-expansions` has cut short.
+pub(crate) const CAPPED: &str = "Max prefix expansions limit was reached";
+
 /// The rows of a reply. They go to a buffer of their own, because writing them may take several time slices.
 #[derive(Debug)]
 pub(crate) struct Rows {
@@ -16,6 +19,8 @@ pub(crate) struct Rows {
     pub(crate) len: usize,
     /// Whether they have `FORMAT EXPAND`.
     pub(crate) is_expanded: bool,
+    /// See [`super::Search::is_capped`].
+    pub(crate) is_capped: bool,
 }
 
 impl Rows {
@@ -27,6 +32,7 @@ impl Rows {
             buf,
             len: 0,
             is_expanded: false,
+            is_capped: false,
         }
     }
 
@@ -59,7 +65,15 @@ impl Rows {
         }
         reply.buf.append(&mut self.buf);
         if reply.is_resp3() {
-            named("warning", reply).array(0);
+            self.reply_warnings(named("warning", reply));
+        }
+    }
+
+    /// Writes the list of warnings.
+    pub(crate) fn reply_warnings(&self, reply: &mut Reply<'_>) {
+        reply.array(self.is_capped.into());
+        if self.is_capped {
+            reply.simple(CAPPED);
         }
     }
 }

@@ -56,6 +56,7 @@ pub(crate) struct Search {
     has_terms: bool,
     /// Whether the caller reads cold values ahead. The search then pauses before a stage that reads keys.
     is_read_ahead: bool,
+    is_capped: bool,
     hits: u64,
 }
 
@@ -159,6 +160,7 @@ impl Search {
             leaders: None,
             has_terms,
             is_read_ahead: false,
+            is_capped: false,
             hits: 0,
             query,
             scorer,
@@ -193,6 +195,11 @@ impl Search {
 
     pub(crate) const fn hits(&self) -> u64 {
         self.hits
+    }
+
+    /// Whether `search-max-prefix-expansions` has left out words, so that hits may be missing.
+    pub(crate) const fn is_capped(&self) -> bool {
+        self.is_capped
     }
 
     /// The search's view of the index. The caller must pin it before other commands run.
@@ -343,6 +350,7 @@ impl Search {
                 if progress.map_err(CmdError::text)? == Progress::More {
                     return Ok(None);
                 }
+                self.is_capped = expansion.is_capped;
                 self.run.plan = expansion.plan(&self.query.root, index, &self.scorer.scoring);
                 Stage::Find
             }

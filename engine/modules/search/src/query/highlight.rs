@@ -15,8 +15,6 @@ use std::ops::Range;
 const WORD_BYTES: usize = 6;
 /// Two hits with fewer words between them are in one fragment.
 const FRAGMENT_GAP: usize = 8;
-/// Further prefixes, wildcards and fuzzy words of a query are not marked: each is tried on every word of the text.
-const MAX_PATTERNS: usize = 256;
 /// The longest tag or separator. The reply has one for each hit.
 const MAX_MARK_BYTES: usize = 1024;
 
@@ -296,8 +294,10 @@ fn hits(
     let mut terms = BTreeSet::new();
     let mut patterns = Vec::new();
     collect(&query.root, &mut terms, &mut patterns, budget)?;
-    let patterns = patterns.into_iter().take(MAX_PATTERNS);
-    let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
+    let selectors: Vec<_> = patterns
+        .into_iter()
+        .map(dovetail_indexes::selector)
+        .collect();
 
     let is_wanted = |term: &[u8]| -> Result<bool, String> {
         let groups = schema.synonyms.groups_of(term);

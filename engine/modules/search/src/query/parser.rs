@@ -147,8 +147,7 @@ impl<'q> Parser<'q> {
     }
 
     /// The field that `name` means, with its position. It must be of the type that the schema calls
-    /// `kind`. `None` if the field can match nothing: because it is not indexed, or because it is
-    /// wrong and dialect 1 reports no such errors.
+    /// `kind`. `None` if the field can match nothing, because it has NOINDEX.
     pub(super) fn field(
         &self,
         name: Token<'_>,
@@ -161,9 +160,6 @@ impl<'q> Parser<'q> {
             }
             (found, _) => return Ok(found.filter(|(_, field)| field.is_indexed)),
         };
-        if self.is_dialect_1() {
-            return Ok(None);
-        }
         Err(name.error(&problem))
     }
 

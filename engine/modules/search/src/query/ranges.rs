@@ -13,6 +13,9 @@ use std::ops::Bound;
 /// The tokens that can stand for a number.
 pub(super) const NUMBERS: &[Kind] = &[Kind::Number, Kind::Parameter];
 
+/// The steps for reading and checking a point of a polygon.
+const POINT_STEPS: u64 = 50;
+
 /// The relations of shapes, in the order of their numbers in FT.EXPLAIN.
 pub(super) const RELATIONS: [(&str, Relation); 4] = [
     ("CONTAINS", Relation::Contains),
@@ -182,9 +185,7 @@ impl<'q> Parser<'q> {
         };
 
         let text = self.value(shape)?;
-        // The check of a polygon compares each edge with each group of edges.
-        let points = memchr::memchr_iter(b',', text).count().min(10_000) as u64;
-        self.spend(points * (40 + points / 128))?;
+        self.spend(POINT_STEPS * memchr::memchr_iter(b',', text).count() as u64)?;
         let shape = dovetail_indexes::shapes::parse(text)
             .map_err(|problem| format!("Error querying geoshape index: {problem}"))?;
         self.condition(name, "GEOSHAPE", Condition::Shape(relation, shape))

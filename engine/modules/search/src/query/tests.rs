@@ -111,7 +111,7 @@ aa @t|zz:bb  ->  -Unknown field at offset 6 near zz
 @g:aa  ->  -Expected a TEXT field at offset 0 near g
 @nn:[1 2]  ->  <empty>";
     check(2, true, table);
-    check(1, true, "@zz:{a} @g:aa  ->  INTERSECT { <empty> @NULL:aa }");
+    check(1, true, "@zz:{a}  ->  -Unknown field at offset 0 near zz");
 }
 
 #[test]

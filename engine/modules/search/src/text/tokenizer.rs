@@ -10,7 +10,7 @@ const SEPARATES: [bool; 256] = {
     let mut byte = 0u8;
     while byte < 128 {
         let is_mark = byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\');
-        table[byte as usize] = is_mark || is_space(byte);
+        table[byte as usize] = is_mark || is_space(byte) || byte == 0;
         byte += 1;
     }
     table
@@ -19,11 +19,6 @@ const SEPARATES: [bool; 256] = {
 /// Whether a byte is white space in the sense of C.
 const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
-}
-
-/// The text up to its first NUL, which ends it.
-fn before_nul(text: &[u8]) -> &[u8] {
-    &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
 /// Where the words of a text are. [`normalize`] makes words of them.
@@ -46,7 +41,6 @@ pub(crate) fn spans(text: &[u8], language: Language) -> impl Iterator<Item = Ran
 
 /// The parts of a text between its separators.
 fn separated(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
-    let text = before_nul(text);
     let mut end = 0;
     std::iter::from_fn(move || {
         let mut rest = text.get(end..)?.iter();
@@ -140,7 +134,7 @@ pub(crate) fn tags(
     keeps_empty: bool,
     visit: &mut dyn FnMut(&[u8]),
 ) {
-    for mut tag in before_nul(value).split(|&byte| Some(byte) == separator) {
+    for mut tag in value.split(|&byte| Some(byte) == separator) {
         if separator.is_some() {
             tag = tag.trim_ascii();
         }

@@ -36,6 +36,7 @@ pub(super) enum Stop {
     OverBudget(OverBudget),
     TooDeep,
     PatternTooLarge,
+    InvalidPattern,
 }
 
 impl Stop {
@@ -50,6 +51,7 @@ impl Stop {
             Self::PatternTooLarge => {
                 PathError::Limit("uses a regular expression that is too large")
             }
+            Self::InvalidPattern => PathError::InvalidPattern,
         })
     }
 }

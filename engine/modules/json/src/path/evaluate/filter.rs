@@ -3,8 +3,10 @@
 use super::Evaluator;
 use super::budget::Stop;
 use super::item::{Item, Items};
+use crate::path::Rules;
 use crate::path::node::{Node, Number, View};
-use crate::path::syntax::{Expression, Relation, Test};
+use crate::path::syntax::{Expression, PatternUse, Relation, Test};
+use std::cmp::Ordering;
 
 impl<'a, N: Node<'a>> Evaluator<'_, N> {
     /// Returns true if `test` holds. `current` is the value of `@`.
@@ -67,15 +69,49 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                 let is_empty = length.map(|size| View::Bool(size == 0));
                 Ok(is_empty.is_some() && is_empty == right.single().map(Item::view))
             }
-            _ => match (left.as_slice(), right.as_slice()) {
-                // In RFC 9535 a missing value equals another missing value, and nothing else.
-                ([], []) => Ok(matches!(
-                    relation,
-                    Relation::Equal | Relation::LessOrEqual | Relation::GreaterOrEqual
-                )),
-                ([], _) | (_, []) => Ok(relation == Relation::NotEqual),
-                (left, right) => self.any_pair(left, relation, right),
-            },
+            _ => {
+                let (left, right) = (left.as_slice(), right.as_slice());
+                let holds = match (left, right) {
+                    // In RFC 9535 a missing value equals another missing value, and nothing else.
+                    ([], []) => matches!(
+                        relation,
+                        Relation::Equal | Relation::LessOrEqual | Relation::GreaterOrEqual
+                    ),
+                    ([], _) | (_, []) => relation == Relation::NotEqual,
+                    _ => self.any_pair(left, relation, right)?,
+                };
+                if self.path.rules == Rules::Read {
+                    return Ok(holds);
+                }
+                let by_module = Self::compare_as_module(left, relation, right);
+                Ok(self.decide(holds, by_module.unwrap_or(holds)))
+            }
+        }
+    }
+
+    /// Evaluates a comparison as the JSON module of Redis does. Returns `None` where it follows the RFC.
+    fn compare_as_module<'p>(
+        left: &[Item<'p, N>],
+        relation: Relation,
+        right: &[Item<'p, N>],
+    ) -> Option<bool> {
+        let is_order: fn(Ordering) -> bool = match relation {
+            // The module lacks these functions.
+            Relation::Matches(PatternUse::Match | PatternUse::Search) => return None,
+            // It takes several values for none, and a missing value equals nothing.
+            _ if left.len() != 1 || right.len() != 1 => {
+                return Some(relation == Relation::NotEqual);
+            }
+            Relation::Less => Ordering::is_lt,
+            Relation::LessOrEqual => Ordering::is_le,
+            Relation::Greater => Ordering::is_gt,
+            Relation::GreaterOrEqual => Ordering::is_ge,
+            _ => return None,
+        };
+        match (left[0].view(), right[0].view()) {
+            (View::Bool(left), View::Bool(right)) => Some(is_order(left.cmp(&right))),
+            (View::Array | View::Object, _) => Some(false),
+            _ => None,
         }
     }
 
@@ -139,9 +175,12 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
             }
             Relation::Matches(usage) => match (left.view(), right.view()) {
                 (View::String(text), View::String(pattern)) => {
-                    self.patterns.is_match(pattern, usage, text, &mut |steps| {
-                        budget.match_pattern(steps)
-                    })?
+                    let spend = &mut |steps| budget.match_pattern(steps);
+                    match self.patterns.is_match(pattern, usage, text, spend)? {
+                        Some(is_match) => is_match,
+                        None if self.path.rules.is_replay() => false,
+                        None => return Err(Stop::InvalidPattern),
+                    }
                 }
                 _ => {
                     budget.spend(1)?;

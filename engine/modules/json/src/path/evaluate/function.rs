@@ -86,10 +86,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
         input: Items<'p, N>,
         index: i64,
     ) -> Result<Option<Item<'p, N>>, Stop> {
-        let index = Index {
-            value: index,
-            clamps: false,
-        };
+        let index = Index { value: index };
         Ok(match input {
             Items::Nothing => None,
             Items::One(item) => index

@@ -14,29 +14,33 @@ use pattern::Patterns;
 use super::node::{Node, Value, View};
 use super::step::PathStep;
 use super::syntax::{Query, Segment, Selector, Slice, Term};
-use super::{PathError, Visit};
+use super::{Path, PathError, Rules, Visit};
 
 /// The most levels that a query and the queries of its nested filters may descend together. This
 /// limits the stack. A filter that starts again at `$` can exceed the depth of the document.
 const MAX_DEPTH: usize = 300;
 
+/// Visits the matches of `query`, which is the tree of `path`.
 pub(super) fn select<'a, N: Node<'a>>(
+    path: &Path<'_>,
     query: &Query,
     root: N,
     budget: &PathBudget,
     visit: Visit<'_, N>,
 ) -> Result<(), PathError> {
-    let walked = Evaluator::new(root, budget).walk(&query.segments, root, &mut Sink::Visit(visit));
+    let walked =
+        Evaluator::new(path, root, budget).walk(&query.segments, root, &mut Sink::Visit(visit));
     walked.or_else(Stop::into_result)
 }
 
 /// Returns copies of the values that `term` yields.
 pub(super) fn compute<'a, N: Node<'a>>(
+    path: &Path<'_>,
     term: &Term,
     root: N,
     budget: &PathBudget,
 ) -> Result<Vec<Value>, PathError> {
-    let values = Evaluator::new(root, budget).copies(term);
+    let values = Evaluator::new(path, root, budget).copies(term);
     values.or_else(|stop| stop.into_result().map(|()| Vec::new()))
 }
 
@@ -51,6 +55,7 @@ enum Sink<'s, 'p, N> {
 }
 
 struct Evaluator<'b, N> {
+    path: &'b Path<'b>,
     root: N,
     /// The location of the current value. The queries of a filter add their levels at the end.
     location: Vec<usize>,
@@ -59,12 +64,24 @@ struct Evaluator<'b, N> {
 }
 
 impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
-    fn new(root: N, budget: &'b PathBudget) -> Self {
+    fn new(path: &'b Path<'b>, root: N, budget: &'b PathBudget) -> Self {
         Self {
+            path,
             root,
             location: Vec::with_capacity(8),
             budget: Account::new(budget, root),
             patterns: Patterns::default(),
+        }
+    }
+
+    /// Returns the outcome that the [`Rules`] of the path choose: that of the RFC, or that of the module.
+    fn decide(&self, by_rfc: bool, by_module: bool) -> bool {
+        if by_rfc != by_module {
+            self.path.is_disputed.set(true);
+        }
+        match self.path.rules {
+            Rules::ReplayOfModule => by_module,
+            _ => by_rfc,
         }
     }
 
@@ -97,6 +114,14 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
 
     /// Returns true if a query in a filter has a match. `current` is the value of `@`.
     fn has_match(&mut self, query: &Query, current: N) -> Result<bool, Stop> {
+        if self.path.rules != Rules::Read && !query.is_static {
+            // The module takes several matches for none.
+            let bytes_before = self.budget.bytes();
+            let count = self.matches(query, current)?.as_slice().len();
+            self.budget.release(self.budget.bytes() - bytes_before);
+            return Ok(self.decide(count > 0, count == 1));
+        }
+
         let start = if query.from_root { self.root } else { current };
         match self.walk(&query.segments, start, &mut Sink::First) {
             Ok(()) => Ok(false),
@@ -116,6 +141,14 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
             return self.emit(node, sink);
         };
         if !matches!(node.view(), View::Array | View::Object) {
+            // The module applies a filter to a value without children itself.
+            if self.path.rules != Rules::Read
+                && let [Selector::Filter(test)] = &segment.selectors[..]
+                && self.test(test, node)?
+                && self.decide(false, true)
+            {
+                return self.walk(rest, node, sink);
+            }
             return Ok(());
         }
 
@@ -179,7 +212,12 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
             (PathStep::Index(index), View::Array) => {
                 let length = node.child_count();
                 self.budget.scan(length)?;
-                let position = index.position(length);
+                let mut position = index.position(length);
+                if position.is_none() && index.value < 0 && length > 0 {
+                    // In the module, an index before the start selects the first element.
+                    let is_old_legacy = self.path.is_legacy && self.path.rules.is_replay();
+                    position = (self.decide(false, true) || is_old_legacy).then_some(0);
+                }
                 Ok(position.and_then(|position| Some((position, node.element(position)?))))
             }
             _ => Ok(None),

@@ -216,7 +216,6 @@ impl<'p> Parser<'p> {
 
         let problem = "expected a string, an index, a slice, '*' or '?'";
         let value = start.ok_or(self.scanner.error(problem))?;
-        let clamps = self.is_legacy;
-        Ok(Selector::Index(Index { value, clamps }))
+        Ok(Selector::Index(Index { value }))
     }
 }

@@ -7,7 +7,7 @@ mod standard;
 use super::PathBudget;
 use std::ops::ControlFlow;
 
-use super::{Node, ParsedPath, Path, PathError, PathStep, Value};
+use super::{Node, ParsedPath, Path, PathError, PathStep, Rules, Value};
 
 /// Parses JSON, with the parser for the literals of paths.
 fn json(text: &str) -> Value {
@@ -209,4 +209,76 @@ fn no_cut_or_changed_path_panics() {
         valid > 100,
         "too few of the paths reached the evaluator: {valid}"
     );
+}
+
+#[test]
+fn patterns_know_unicode_scripts_boundaries_and_flags() {
+    check(
+        r#"["\u041c\u043e", "\u6771", "pr\u00e8s \u00e9vry", "d\u00e9vry", "oslo", "coco"]"#,
+        r"
+        $[?@ =~ '\\p{Cyrillic}'] => ['\u041c\u043e']
+        $[?search(@, '\\p{Han}')] => ['\u6771']
+        $[?@ =~ '\\b\u00e9vry\\b'] => ['pr\u00e8s \u00e9vry']
+        $[?@ =~ '^(?i)\u043c\u043e'] => ['\u041c\u043e']
+        $[?@ =~ '^[a-z&&[^c]]+$'] => ['oslo']
+        $[?@ =~ '(?i)o\u017flo'] => ['oslo']
+        $[?match(@, '\\w{5,64}')] => ['d\u00e9vry']",
+    );
+}
+
+#[test]
+fn an_invalid_pattern_is_an_error() {
+    for test in [
+        "@ =~ '(?=a)'",
+        "!(@ =~ '[')",
+        "match(@, 'a)(b')",
+        r"search(@, '\\P{Xx}')",
+    ] {
+        let found = run(&json("['a']"), &format!("$[?{test}]"));
+        assert_eq!(found, Err(PathError::InvalidPattern), "{test}");
+    }
+}
+
+/// The matches are those of version 2.8 of the module.
+#[test]
+fn a_replayed_write_of_redis_selects_what_its_module_has_and_a_difference_is_noticed() {
+    let document =
+        json("{'n': 5, 'b': [true, false], 's': ['a'], 'i': [{'x': 1, 'y': 1}, {'x': 1}, {}]}");
+    let select = |path, rules| {
+        let path = Path::with_rules(path, rules).unwrap();
+        let mut values = Vec::new();
+        let selected = path.select_in(&document, &PathBudget::default(), &mut |value, _| {
+            values.push(value.clone());
+            ControlFlow::Continue(())
+        });
+        selected.map(|()| (Value::Array(values), path.is_disputed()))
+    };
+
+    for (path, matches, is_disputed) in [
+        ("$.i[?(@.x==@.y)]", "[{'x': 1, 'y': 1}]", true),
+        ("$.i[?(@.x!=@.y)]", "[{'x': 1}, {}]", true),
+        ("$.i[?(@.*)]", "[{'x': 1}]", true),
+        ("$.i[?(@.*==1)]", "[{'x': 1}]", true),
+        ("$.i[?(@>=$.i[1])]", "[]", true),
+        ("$.n[?(@>0)]", "[5]", true),
+        ("$.b[?(@>false)]", "[true]", true),
+        ("$.b[-9,1]", "[true, false]", true),
+        ("$.i[?(@.x==1)].y", "[1]", false),
+        ("$.b[?(@==true)]", "[true]", false),
+        ("$.b[-1]", "[false]", false),
+    ] {
+        let replayed = select(path, Rules::ReplayOfModule);
+        assert_eq!(replayed, Ok((json(matches), is_disputed)), "{path}");
+        let by_rfc = select(path, Rules::Read).unwrap().0;
+        assert_eq!(
+            select(path, Rules::Write),
+            Ok((by_rfc, is_disputed)),
+            "{path}"
+        );
+    }
+    assert_eq!(
+        select("$.s[?(@=~'[')]", Rules::Replay),
+        Ok((json("[]"), false))
+    );
+    assert_eq!(select("b[-9]", Rules::Replay), Ok((json("[true]"), true)));
 }

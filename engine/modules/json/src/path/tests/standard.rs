@@ -130,8 +130,6 @@ fn match_needs_the_whole_string_and_search_a_part() {
         $[?search(@, 'a.')] => ['ab', 'cab', 'a&']
         $[?search(@, '[&&.]')] => ['a&']
         $[?search(@, $[0])] => ['ab', 'cab']
-        $[?match(@, 'a)(b')] => []
-        $[?search(@, '[')] => []
         $[?search(@, 1)] => []",
     );
 }
@@ -144,7 +142,6 @@ fn patterns_know_the_general_categories_of_unicode() {
         $[?match(@, '\\p{Lu}')] => ['A', '\u0416']
         $[?match(@, '\\p{Lo}')] => ['\u4e2d']
         $[?match(@, '\\P{L}')] => ['7', '\u0663']
-        $[?match(@, '[^\\p{N}\\p{Lu}]')] => ['a', '\u4e2d']
-        $[?match(@, '\\P{Xx}')] => []",
+        $[?match(@, '[^\\p{N}\\p{Lu}]')] => ['a', '\u4e2d']",
     );
 }

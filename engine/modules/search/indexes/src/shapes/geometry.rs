@@ -120,7 +120,7 @@ fn locate(rings: &[Ring], point: Point) -> Location {
 }
 
 /// Whether an edge of one polygon crosses an edge of the other.
-pub(super) fn cross(one: &[Ring], other: &[Ring]) -> bool {
+fn cross(one: &[Ring], other: &[Ring]) -> bool {
     edges(one).any(|edge| near(other, edge).any(|other| edge.crosses(other)))
 }
 

@@ -4,10 +4,12 @@
 //! are those of the plane, with the sine of each difference of `x` in place of the difference.
 
 use dovetail_seam::index::Point;
+use std::cell::Cell;
 use std::cmp::Ordering;
 
-/// How many edges share a bounding box.
-const GROUP: usize = 32;
+/// How many edges share a bounding box, and how many boxes share one of the next level.
+const GROUP: usize = 1 << GROUP_BITS;
+const GROUP_BITS: usize = 4;
 /// The relative error of rounding up to which a point counts as being on a line.
 const TOLERANCE: f64 = 4.0 * f64::EPSILON;
 
@@ -202,8 +204,10 @@ pub(super) enum Location {
 #[derive(Debug)]
 pub(super) struct Ring {
     pub(super) edges: Box<[Edge]>,
-    /// The box of each [`GROUP`] of edges.
-    groups: Box<[Bounds]>,
+    /// A tree of boxes: those of each [`GROUP`] of edges, then those of each group of these, and so on.
+    levels: Box<[Box<[Bounds]>]>,
+    /// See [`Self::take_work`].
+    work: Cell<u64>,
     /// The box of the area.
     pub(super) bounds: Bounds,
     has_north_pole: bool,
@@ -215,9 +219,14 @@ impl Ring {
         let points: Vec<Point> = points.iter().map(|&point| surface.project(point)).collect();
         let edge = |ends: &[Point]| Edge::new(ends[0], ends[1], surface);
         let edges: Box<[Edge]> = points.windows(2).map(edge).collect();
-        let around = |edges: &[Edge]| edges.iter().map(|edge| edge.bounds).reduce(Bounds::join);
-        let groups: Box<[Bounds]> = edges.chunks(GROUP).filter_map(around).collect();
-        let mut bounds = groups.iter().copied().reduce(Bounds::join)?;
+        let mut boxes: Box<[Bounds]> = edges.iter().map(|edge| edge.bounds).collect();
+        let around = |group: &[Bounds]| group.iter().copied().reduce(Bounds::join);
+        let mut levels = Vec::new();
+        while boxes.len() > GROUP {
+            boxes = boxes.chunks(GROUP).filter_map(around).collect();
+            levels.push(boxes.clone());
+        }
+        let mut bounds = around(&boxes)?;
 
         // A ring that goes all the way around the earth encloses a pole: the nearer one.
         let eastwards = |edge: &Edge| surface.wrap(edge.to.x - edge.from.x);
@@ -232,23 +241,43 @@ impl Ring {
 
         Some(Self {
             edges,
-            groups,
+            levels: levels.into(),
+            work: Cell::new(0),
             bounds,
             has_north_pole,
         })
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Self>() + size_of_val(&*self.edges) + size_of_val(&*self.groups)
+        let boxes: usize = self.levels.iter().map(|level| size_of_val(&**level)).sum();
+        size_of::<Self>() + size_of_val(&*self.edges) + boxes
+    }
+
+    /// The number of boxes that [`Self::near`] has compared since the last call.
+    pub(super) fn take_work(&self) -> u64 {
+        self.work.take()
     }
 
     /// The edges whose boxes meet `bounds`, with their numbers.
     pub(super) fn near(&self, bounds: Bounds) -> impl Iterator<Item = (usize, &Edge)> {
-        let groups = self.edges.chunks(GROUP).zip(&self.groups).enumerate();
-        groups
-            .filter(move |(_, (_, group))| group.meets(&bounds))
-            .flat_map(|(group, (edges, _))| (group * GROUP..).zip(edges))
-            .filter(move |(_, edge)| edge.bounds.meets(&bounds))
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            loop {
+                let (number, edge) = (next, self.edges.get(next)?);
+                self.work.update(|work| work.wrapping_add(1));
+
+                // Skip the largest group that begins with this edge, and lies elsewhere.
+                let height = (number.trailing_zeros() as usize / GROUP_BITS).min(self.levels.len());
+                let is_elsewhere = |level: &usize| {
+                    !self.levels[level - 1][number >> (level * GROUP_BITS)].meets(&bounds)
+                };
+                let skipped = (1..=height).rev().find(is_elsewhere);
+                next += 1 << (skipped.unwrap_or(0) * GROUP_BITS);
+                if skipped.is_none() && edge.bounds.meets(&bounds) {
+                    return Some((number, edge));
+                }
+            }
+        })
     }
 
     pub(super) fn locate(&self, point: Point) -> Location {

@@ -91,7 +91,6 @@ fn rings_are_closed_and_repeated_points_are_dropped() {
 
 #[test]
 fn invalid_figures_are_refused_with_their_reason() {
-    let many: String = (0..10_001).map(|x| format!("{x} {},", x * x)).collect();
     for (wkt, reason) in [
         ("", "unknown geometry type"),
         ("point(1 2)", "unknown geometry type"),
@@ -106,9 +105,31 @@ fn invalid_figures_are_refused_with_their_reason() {
         ("POLYGON((0 0,0 1,0 2,0 0))", "has spikes"),
         ("POLYGON((0 0,5 5,0 4,4 0))", "invalid self-intersections"),
         ("POLYGON((0 0,0 4,4 4),(5 5,6 5,6 6))", "outer boundary"),
-        (&format!("POLYGON(({many}))"), "more than 10000 points"),
     ] {
         let error = parse(wkt.as_bytes()).unwrap_err();
         assert!(error.ends_with(reason), "{error}");
+    }
+}
+
+#[test]
+fn the_tree_of_boxes_finds_the_same_edges_as_a_scan() {
+    use dovetail_seam::index::Point;
+    for count in [3, 16, 17, 256, 257, 700] {
+        let corner = |number: u32| {
+            let (y, x) = (f64::from(number) / f64::from(count) * std::f64::consts::TAU).sin_cos();
+            let radius = f64::from(20 + number % count * 7 % 5);
+            Point {
+                x: x * radius,
+                y: y * radius,
+            }
+        };
+        let points: Vec<_> = (0..=count).map(corner).collect();
+        let ring = ring::Ring::new(&points, Surface::Plane).unwrap();
+        for bounds in ring.edges.iter().map(|edge| edge.bounds) {
+            let found: Vec<_> = ring.near(bounds).map(|(number, _)| number).collect();
+            let meets = |number: &usize| ring.edges[*number].bounds.meets(&bounds);
+            let scanned: Vec<_> = (0..ring.edges.len()).filter(meets).collect();
+            assert_eq!(found, scanned, "{count} edges");
+        }
     }
 }

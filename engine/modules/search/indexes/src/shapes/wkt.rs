@@ -1,22 +1,20 @@
 //! Reads points and polygons in the Well-Known Text (WKT) format.
 
-use super::geometry::{cross, parts};
+use super::geometry::parts;
 use super::ring::{Location, Ring, Surface};
 use dovetail_seam::index::{Point, Shape};
 
-/// The most points of a polygon. Two polygons are compared in one piece, in a time that can grow with their product.
-const MAX_POINTS: usize = 10_000;
+/// How many boxes the check of a polygon may compare: this many for any polygon, and more for each of its points. The
+/// work grows with the square of the points if most edges are long, so the rest of such a polygon is taken on trust.
+const CHECK_WORK: u64 = 4_000_000;
+const CHECK_WORK_PER_POINT: u64 = 100;
 
 /// Reads a `POINT` or a `POLYGON`. A ring need not repeat its first point, and may run in either direction.
 ///
 /// # Errors
 /// The reason why it is no valid geometry, without the words that say whether a document or a query has it.
 pub fn parse(wkt: &[u8]) -> Result<Shape, String> {
-    let mut reader = Reader {
-        wkt,
-        rest: wkt,
-        points: 0,
-    };
+    let mut reader = Reader { wkt, rest: wkt };
     let shape = match reader.token() {
         b"POINT" if wkt.starts_with(b"P") => {
             reader.expect("(")?;
@@ -43,8 +41,6 @@ fn invalid(fault: &str) -> String {
 struct Reader<'w> {
     wkt: &'w [u8],
     rest: &'w [u8],
-    /// The number of points that were read.
-    points: usize,
 }
 
 impl<'w> Reader<'w> {
@@ -95,10 +91,6 @@ impl<'w> Reader<'w> {
     }
 
     fn point(&mut self) -> Result<Point, String> {
-        self.points += 1;
-        if self.points > MAX_POINTS {
-            return Err(invalid(&format!("more than {MAX_POINTS} points")));
-        }
         Ok(Point {
             x: self.number()?,
             y: self.number()?,
@@ -143,9 +135,16 @@ fn validate(rings: &[Vec<Point>]) -> Result<(), String> {
     }
 }
 
-/// Why the polygon with these rings is invalid, if it is. The first ring is the outer boundary.
+/// Why the polygon with these rings is invalid, if [`CHECK_WORK`] suffices to find out. The first ring is the outer boundary.
 fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
     const CROSSING: &str = "invalid self-intersections";
+    let points: usize = rings.iter().map(Vec::len).sum();
+    let mut work_left = CHECK_WORK + CHECK_WORK_PER_POINT * points as u64;
+    let mut count_work = |ring: &Ring| {
+        work_left = work_left.checked_sub(1 + ring.take_work())?;
+        Some(())
+    };
+
     let rings = rings.iter().filter_map(|ring| Ring::new(ring, surface));
     let rings: Vec<Ring> = rings.collect();
 
@@ -165,19 +164,35 @@ fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
             if others.any(|(_, other)| other.has(edge.to) || other.crosses(edge)) {
                 return Some(CROSSING);
             }
+            count_work(ring)?;
         }
     }
 
     // No ring may cross an earlier one.
-    if (1..rings.len()).any(|index| cross(&rings[index..=index], &rings[..index])) {
-        return Some(CROSSING);
+    for (index, ring) in rings.iter().enumerate() {
+        for earlier in &rings[..index] {
+            let is_near = earlier.bounds.meets(&ring.bounds);
+            for edge in if is_near { &*ring.edges } else { &[] } {
+                if earlier
+                    .near(edge.bounds)
+                    .any(|(_, other)| edge.crosses(other))
+                {
+                    return Some(CROSSING);
+                }
+                count_work(earlier)?;
+            }
+            count_work(earlier)?;
+        }
     }
 
     // Every part of each hole must lie inside the outer ring.
     let (outer, holes) = rings.split_at(1);
-    parts(holes, outer).find_map(|part| match part {
-        Location::Inside => None,
-        Location::Border => Some(CROSSING),
-        Location::Outside => Some("interior rings defined outside the outer boundary"),
-    })
+    for part in parts(holes, outer) {
+        match part {
+            Location::Inside => count_work(&outer[0])?,
+            Location::Border => return Some(CROSSING),
+            Location::Outside => return Some("interior rings defined outside the outer boundary"),
+        }
+    }
+    None
 }

@@ -265,8 +265,7 @@ impl Columns {
         let write_text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mut marked = None;
             if self.highlighter.is_used() {
-                let language =
-                    source.map_or(Ok(schema.language), |source| source.language(schema))?;
+                let language = source.map_or(schema.language, |source| source.language(schema));
                 marked = self
                     .highlighter
                     .apply(query, schema, language, name, text, budget)?;

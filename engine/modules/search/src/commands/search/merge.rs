@@ -2,7 +2,7 @@
 //!
 //! A shard answers with its total, the count of KNN or -1, the width of a row, and three strings for each row: its key,
 //! its [`OrderKey`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because
-//! any of them may be among the nearest of the cluster.
+//! any of them may be among the nearest of the cluster. A last 1 follows if `search-max-prefix-expansions` has left out words.
 
 use super::super::cluster::Round;
 use super::super::time_limit::{self, TimeLimit};
@@ -99,9 +99,12 @@ impl Merge {
     fn receive(&mut self, answers: Answers) -> Option<()> {
         self.round = None;
         for (_, answer) in answers {
-            let Value::Array(values) = answer else {
+            let Value::Array(mut values) = answer else {
                 return None;
             };
+            if values.len() % 3 == 1 {
+                self.rows.is_capped |= values.pop()? == Value::Integer(1);
+            }
             let mut values = values.into_iter();
             let mut number = || match values.next() {
                 Some(Value::Integer(number)) => Some(number),

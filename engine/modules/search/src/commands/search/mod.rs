@@ -68,7 +68,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     cluster::run_alone(ctx, args, |ctx, args, continuation| {
         let mut job = Job::run(ctx, args, 2, None, continuation)?;
-        job.page.finish(job.search.hits(), &mut ctx.reply);
+        job.page.finish(&job.search, &mut ctx.reply);
         Ok(())
     })
 }

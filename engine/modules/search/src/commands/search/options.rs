@@ -111,7 +111,6 @@ impl<'a> Options<'a> {
         } else if self.count == 0 && self.offset > 0 {
             Err("The `offset` of the LIMIT must be 0 when `num` is 0".to_owned())
         } else {
-            self.count = self.count.min(most - self.offset);
             Ok(())
         }
     }

@@ -182,7 +182,7 @@ impl Page {
 
     /// Writes the answer of a shard; see [`super::merge`].
     pub(super) fn answer(&mut self, search: &Search, reply: &mut Reply<'_>) {
-        reply.array(3 + 3 * self.rows.len);
+        reply.array(3 + 3 * self.rows.len + usize::from(search.is_capped()));
         reply.unsigned(search.hits() - self.left_out);
         match &search.query().knn {
             Some(knn) => reply.count(knn.count),
@@ -190,6 +190,9 @@ impl Page {
         }
         reply.count(self.parts_per_document());
         reply.buf.append(&mut self.rows.buf);
+        if search.is_capped() {
+            reply.integer(1);
+        }
     }
 
     /// The number of elements that a row has in RESP2.
@@ -199,9 +202,10 @@ impl Page {
         1 + extras.map(usize::from).iter().sum::<usize>() + usize::from(self.columns.has_content())
     }
 
-    /// Writes the whole reply of a search that has found `hits` documents. See [`Rows::reply`].
-    pub(in super::super) fn finish(&mut self, hits: u64, reply: &mut Reply<'_>) {
-        let total = hits - self.left_out;
+    /// Writes the whole reply of a `search` that is done. See [`Rows::reply`].
+    pub(in super::super) fn finish(&mut self, search: &Search, reply: &mut Reply<'_>) {
+        self.rows.is_capped = search.is_capped();
+        let total = search.hits() - self.left_out;
         let width = self.parts_per_document();
         self.rows.reply(total, width, reply);
     }
