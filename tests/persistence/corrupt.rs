@@ -99,12 +99,10 @@ impl DamagedFile<'_> {
         Ok(())
     }
 
-    /// Whether the damaged file is valid with another meaning: it ends earlier, or the manifest names another
-    /// existing file.
+    /// Whether the damaged file is valid with another meaning: it ends earlier.
     fn is_believed(&self, whole: &[u8], bytes: &[u8]) -> bool {
         let is_cut = whole.starts_with(bytes) && bytes.ends_with(b"\n");
-        let is_history = bytes.windows(6).any(|word| word == b"type h");
-        self.coverage == ChecksumCoverage::ButItsEnd && (is_cut || is_history)
+        self.coverage == ChecksumCoverage::ButItsEnd && is_cut
     }
 
     fn start(&self, bytes: &[u8]) -> Result<()> {
@@ -280,7 +278,8 @@ fn a_damaged_manifest_loses_no_data(setup: &Setup) -> Result<()> {
 }
 
 fn a_damaged_log_causes_no_crash(setup: &Setup) -> Result<()> {
-    damaged_log(&setup.launch(), "INCR", ChecksumCoverage::Not, 80)
+    let launch = setup.launch().option("aof-checksum", "no");
+    damaged_log(&launch, "INCR", ChecksumCoverage::Not, 80)
 }
 
 fn a_damaged_checksummed_log_is_refused(setup: &Setup) -> Result<()> {

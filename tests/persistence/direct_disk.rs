@@ -17,6 +17,7 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Launch, Server, until};
 
 use crate::disk_errors::{Mount, random_text};
+use crate::startup::run_advice;
 
 const ORDERS: usize = 100;
 const OTHER_FILE_SYSTEM: &str = "works only on ext4 and XFS";
@@ -171,9 +172,7 @@ fn a_torn_value_is_never_loaded() -> Result<()> {
         let (said, is_done) = run_any(convert.current_dir(refusal.dir.path()), b"")?;
         ensure!(!is_done && said.contains("incomplete write"), "{said}");
 
-        let advice = after(&refusal.log, "run: dovetail-check")?;
-        let fix = format!("'{}' {advice}", checker()?.display());
-        run(Command::new("sh").args(["-c", &fix]), b"y\n")?;
+        run_advice(&refusal.log)?;
         let server = start_in_dir(&strict, refusal.dir)?;
         server.client()?.expect("GET contract", "$3\r\nold\r\n")?;
     }
@@ -196,14 +195,11 @@ fn a_changed_write_before_later_ones_stops_the_start_and_the_advice_works() -> R
     let refusal = refused(&on_disk("system")?, dir)?;
     let amount = after(&refusal.log, "which are ")?.split(' ').next();
     let lost: usize = amount.unwrap_or_default().parse()?;
-    run(
-        Command::new("sh").args(["-c", after(&refusal.log, "run: ")?]),
-        b"",
-    )?;
+    run_advice(&refusal.log)?;
 
     let kept = fs::read(last_increment(refusal.dir.path())?)?.len();
     ensure!(
-        file[..kept + lost].ends_with(b"after\r\n$1\r\n1\r\n"),
+        file[kept + lost] == 0 && file[kept..kept + lost].windows(5).any(|it| it == b"after"),
         "{}",
         refusal.log
     );
@@ -217,7 +213,10 @@ fn a_hole_before_later_writes_stops_the_start_and_the_advice_works() -> Result<(
     let (said, _) = check(&[], dir.path())?;
 
     let refusal = refused(&on_disk("direct")?, dir)?;
-    let size = after(&refusal.log, "set aof-load-corrupt-tail-max-size to ")?;
+    let size = after(&refusal.log, "the tail has ")?
+        .split(' ')
+        .next()
+        .unwrap_or_default();
     ensure!(said.contains(&format!("-max-size {size} ")), "{said}");
     let dropping = on_disk("direct")?.option("aof-load-corrupt-tail-max-size", size);
     ensure!(orders(&start_in_dir(&dropping, refusal.dir)?)? == 20);
@@ -225,7 +224,8 @@ fn a_hole_before_later_writes_stops_the_start_and_the_advice_works() -> Result<(
 }
 
 fn a_changed_length_does_not_pass_for_a_torn_write() -> Result<()> {
-    let server = on_disk("direct")?.start()?;
+    // Only the footer can show it.
+    let server = on_disk("direct")?.option("aof-checksum", "no").start()?;
     server
         .client()?
         .call(&["SET", "page", &"x".repeat(10_000)])?;
@@ -273,8 +273,8 @@ fn the_checker_asks_for_the_manifest_of_a_lone_file() -> Result<()> {
 }
 
 /// Starts a second server on the folder of `first`. Returns whether it has started.
-fn starts_beside(first: &Server, disk: &str) -> Result<bool> {
-    let second = on_disk(disk)?.option("dir", &first.dir().to_string_lossy());
+fn starts_beside(first: &Server, second: Launch) -> Result<bool> {
+    let second = second.option("dir", &first.dir().to_string_lossy());
     match start_in(&second, TempDir::new()?)? {
         Start::Up(_) => Ok(true),
         Start::Refused(refusal) if refusal.log.contains("in use by another server") => Ok(false),
@@ -290,19 +290,13 @@ fn the_second_server_in_a_folder_is_refused_if_either_uses_direct() -> Result<()
     ] {
         let first = on_disk(disks[0])?.start()?;
         write_orders(&first)?;
-        ensure!(!starts_beside(&first, disks[1])?, "{disks:?}");
+        let impatient = on_disk(disks[1])?.option("aof-lock-wait", "0");
+        ensure!(!starts_beside(&first, impatient)?, "{disks:?}");
 
         first.client()?.expect("SET order:next 1", "+OK\r\n")?;
         let second = start_in_dir(&on_disk(disks[1])?, stop(first)?)?;
         ensure!(orders(&second)? == ORDERS + 1, "{disks:?}");
     }
-    Ok(())
-}
-
-#[test]
-fn two_servers_with_the_default_disk_may_share_a_folder() -> Result<(), ShortError> {
-    let first = on_disk("system")?.start()?;
-    assert!(starts_beside(&first, "system")?);
     Ok(())
 }
 
@@ -327,7 +321,7 @@ fn a_child_of_a_killed_server_does_not_hold_the_folder() -> Result<()> {
 
     // The next server starts while the kernel is still ending this one.
     ensure!(send_signal(server.pid(), "KILL")?);
-    ensure!(starts_beside(&server, "direct")?);
+    ensure!(starts_beside(&server, on_disk("direct")?)?);
     Ok(())
 }
 

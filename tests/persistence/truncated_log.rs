@@ -175,7 +175,8 @@ fn a_truncated_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result
 fn a_truncated_log_without_timestamps_loads_up_to_its_last_complete_record(
     setup: &Setup,
 ) -> Result<()> {
-    truncate_everywhere(&setup.launch().option("aof-timestamp-enabled", "no"), &[])
+    let launch = setup.launch().option("aof-checksum", "no");
+    truncate_everywhere(&launch.option("aof-timestamp-enabled", "no"), &[])
 }
 
 fn a_truncated_checksummed_log_loads_up_to_its_last_complete_record(setup: &Setup) -> Result<()> {

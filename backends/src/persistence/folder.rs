@@ -14,6 +14,7 @@ use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::backup::LastBackup;
 use dovetail_seam::disk::{Claim, DiskResult};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::persistence::{
     BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
     StoredFile,
@@ -130,15 +131,26 @@ impl Folder {
         self.manifest.incrs.last().map(|last| self.at(&last.name))
     }
 
-    /// Keeps out the servers with which this one cannot share the directory, if it exists. This comes before any change to it.
+    /// Keeps other servers from this AOF, if its directory exists and can be locked. This comes before any change to it.
     pub(super) fn claim(&self) -> PersistResult<()> {
-        match self.files.disk().claim_folder(&self.path, Claim::Shared) {
-            Err(error) if error.cause.errno == libc::ENOENT => Ok(()),
-            Err(error) if error.cause.errno == libc::EBUSY => {
+        let claim = Claim::of_aof(&self.prefix);
+        let claimed = self.files.disk().claim_folder(&self.path, claim);
+        match claimed {
+            Err(error)
+                if error.cause.errno == libc::ENOENT || error.kind() == ErrorKind::Unsupported =>
+            {
+                Ok(())
+            }
+            Err(error) if error.kind() == ErrorKind::Locked => {
                 Err(PersistError::InUse(self.path.clone()))
             }
             claimed => Ok(claimed?),
         }
+    }
+
+    /// Ends the claim of a server that only had to change the directory once.
+    pub(super) fn release(&self) {
+        drop(self.files.disk().claim_folder(&self.path, Claim::Shared));
     }
 
     /// Lets the handle `writer` leave footers in the incremental files. Returns their key, which the manifest must have.
@@ -202,6 +214,17 @@ impl Folder {
         if manifest.is_empty() && text != EMPTY_MANIFEST {
             // Refuse an empty manifest that this server did not write: the directory may still hold AOF data.
             return Err(unusable("it names no file".to_owned()));
+        }
+        // A rewrite replaces a base too, and one flipped bit turns `type i` into `type h`. The start would delete that file.
+        let is_increment = |file: &ManifestEntry| file.name.ends_with(".incr.aof");
+        if let [file] = &*manifest.history
+            && is_increment(file)
+            && !self.retention.keeps_all
+        {
+            return Err(unusable(format!(
+                "no rewrite has replaced {}. To load that file, change its type from h to i",
+                file.name
+            )));
         }
         Ok(manifest)
     }

@@ -111,10 +111,13 @@ impl Rdb {
     /// Makes a finished base file the only file of the AOF. A later start with `appendonly yes` loads it.
     fn install_base(&self, save: &Save) -> PersistResult<()> {
         let mut folder = self.folder();
-        folder.make().inspect_err(|_| folder.discard_base(save))?;
-        folder.load()?;
-        let base = folder.install_base(save, KeptIncrement::None)?;
-        Ok(base.manifest.synced?)
+        let installed = folder
+            .make()
+            .inspect_err(|_| folder.discard_base(save))
+            .and_then(|()| folder.load())
+            .and_then(|()| folder.install_base(save, KeptIncrement::None));
+        folder.release();
+        Ok(installed?.manifest.synced?)
     }
 }
 
@@ -128,6 +131,7 @@ impl Persistence for Rdb {
             if folder.claim().and_then(|()| folder.load()).is_ok() {
                 folder.remove_replaced_files();
             }
+            folder.release();
         }
     }
 

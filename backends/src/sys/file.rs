@@ -1,16 +1,16 @@
 //! Files and directories. Most functions are those of `std::fs`, with errors that name the system call.
 
 pub use super::os::file::{bypass_cache, evict_from_cache, is_ext4_or_xfs, reserve};
-pub(crate) use super::os::file::{expect_sequential, write_back};
+pub(crate) use super::os::file::{expect_sequential, is_on_network, write_back};
 
 use super::permissions::{Readers, would_link_expose};
-use super::{failed, os, retry_interrupted};
+use super::{checked, failed, os, retry_interrupted};
 use dovetail_seam::disk::{Access, DiskSpace};
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
 use std::io::Write as _;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
 };
@@ -161,6 +161,32 @@ pub(crate) fn truncate(file: &File, len: u64) -> Result<(), SystemError> {
 #[must_use]
 pub fn try_lock(file: &File) -> bool {
     !matches!(file.try_lock(), Err(TryLockError::WouldBlock))
+}
+
+/// Takes a shared lock on the byte at `offset`, until this descriptor is closed. Closing other descriptors does not affect it.
+pub(crate) fn share_byte(file: &File, offset: u32) -> Result<(), SystemError> {
+    byte_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK.into(), offset).map(drop)
+}
+
+/// Whether another descriptor, of any process, has a lock on the byte at `offset`.
+pub(crate) fn is_byte_locked(file: &File, offset: u32) -> Result<bool, SystemError> {
+    let found = byte_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK.into(), offset)?;
+    Ok(found != i64::from(libc::F_UNLCK))
+}
+
+/// Runs a `command` of fcntl(2) with a lock of this `kind` on one byte. Returns the kind that the system has answered with. The
+/// type of these constants depends on the system.
+fn byte_lock(file: &File, command: i32, kind: i64, offset: u32) -> Result<i64, SystemError> {
+    let mut lock = libc::flock {
+        l_type: kind.try_into().unwrap_or_default(),
+        l_whence: 0,
+        l_start: offset.into(),
+        l_len: 1,
+        l_pid: 0,
+    };
+    // SAFETY: both commands take a pointer to a `flock`, which outlives the call.
+    let done = unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) };
+    checked("fcntl", done).map(|_| lock.l_type.into())
 }
 
 /// Waits until the file's data, and the metadata needed to read it, are on the disk. After a failure of this function,

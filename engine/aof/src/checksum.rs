@@ -4,10 +4,11 @@
 //! checksum is CRC-64/XZ over the checksum of the previous checksum line (eight bytes, little-endian; zero at the
 //! beginning of a file) and these bytes. So the checksum lines form a chain, and a missing batch makes the next checksum line
 //! invalid. `#DT:open crc=<16 hex digits>` begins a new chain after bytes that have no checksum line. It repeats the
-//! checksum in the last checksum line.
-//! Cost: about 20 GB/s on CPUs with carry-less multiplication.
+//! checksum in the last checksum line. It also announces that the next batch ends with a checksum line.
 
 use crc64fast::Digest;
+use dovetail_base::number::write_i64;
+use dovetail_memory::crc64_xz;
 use std::fmt;
 
 /// The prefix of checksum lines. Other servers ignore them, because every line that begins with `#` is an annotation.
@@ -18,6 +19,10 @@ const LEN: &[u8] = b" len=";
 const CRC_DIGITS: usize = 16;
 /// The length of the shortest checksum line, including its line end.
 pub(super) const CHECKSUM_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
+/// No checksum line is longer than this.
+pub(super) const LINE_BYTES_MAX: usize = 64;
+/// The unit in which disks and file systems lose data.
+pub const SECTOR_BYTES: usize = 512;
 
 const _: () = assert!(
     CHECKSUM_BYTES_MIN
@@ -73,31 +78,83 @@ impl ChecksumWriter {
         self.must_open = true;
     }
 
+    /// Call it before appending a batch with about `len` bytes to `out`. Returns whether it has announced the batch with a
+    /// `#DT:open` line. It does so if a lost sector could hide in one of its values: a start then knows not to load that value,
+    /// even if the checksum line is lost too.
+    #[inline]
+    pub fn begin_batch(&mut self, out: &mut Vec<u8>, len: usize) -> bool {
+        let announces = std::mem::take(&mut self.must_open) || len >= SECTOR_BYTES;
+        if announces {
+            out.extend_from_slice(&self.line_with(*b"#DT:open crc=0000000000000000\r\n", 13));
+        }
+        announces
+    }
+
     /// Appends a checksum line that covers `out[from..]`. That range must hold all bytes since the last checksum line.
+    #[inline]
     pub fn append_line(&mut self, out: &mut Vec<u8>, mut from: usize) {
         if self.must_open {
-            let line = format!("#DT:open crc={:016x}\r\n", self.previous);
-            out.splice(from..from, line.bytes());
-            from += line.len();
-            self.must_open = false;
+            let batch = out.split_off(from);
+            self.begin_batch(out, batch.len());
+            from = out.len();
+            out.extend_from_slice(&batch);
         }
         let batch = &out[from..];
         debug_assert!(!batch.is_empty(), "the checksum line would cover nothing");
+        let len = i64::try_from(batch.len()).unwrap_or(i64::MAX);
         self.previous = crc(self.previous, batch);
-        let line = format!("#DT:crc={:016x} len={}\r\n", self.previous, batch.len());
-        debug_assert!(
-            line.len() >= CHECKSUM_BYTES_MIN,
-            "a reader would not find this checksum line inside a damaged record"
-        );
-        out.extend_from_slice(line.as_bytes());
+
+        // `format!` would take a quarter as many instructions as a whole SET.
+        out.extend_from_slice(&self.line_with(*b"#DT:crc=0000000000000000 len=", 8));
+        write_i64(out, len);
+        out.extend_from_slice(b"\r\n");
+    }
+
+    /// Returns `line` with the digits of the last checksum from position `at` on.
+    #[inline]
+    fn line_with<const N: usize>(&self, mut line: [u8; N], at: usize) -> [u8; N] {
+        let pairs = line[at..at + CRC_DIGITS].as_chunks_mut().0;
+        for (pair, byte) in pairs.iter_mut().zip(self.previous.to_be_bytes()) {
+            *pair = HEX_PAIRS[usize::from(byte)];
+        }
+        line
     }
 }
 
+/// The hexadecimal digits of each byte.
+static HEX_PAIRS: [[u8; 2]; 256] = {
+    let digits = b"0123456789abcdef";
+    let mut pairs = [[0; 2]; 256];
+    let mut byte = 0;
+    while byte < pairs.len() {
+        pairs[byte] = [digits[byte / 16], digits[byte % 16]];
+        byte += 1;
+    }
+    pairs
+};
+
 /// Computes the checksum of a batch of commands, chained to `previous`, the checksum of the batch before it.
+#[inline]
 pub(super) fn crc(previous: u64, bytes: &[u8]) -> u64 {
-    let mut digest = begin(previous);
-    digest.write(bytes);
-    digest.sum64()
+    crc64_xz::with_prefix(previous, bytes).unwrap_or_else(|| {
+        let mut digest = begin(previous);
+        digest.write(bytes);
+        digest.sum64()
+    })
+}
+
+/// Whether changing a single byte of a batch with `len` bytes, or of its checksum, can turn one of these checksums into the other.
+pub(super) fn differ_by_one_byte(stated: u64, found: u64, len: u64) -> bool {
+    // The difference is the CRC of the changed bits alone. Running the CRC backwards leads to the byte that had them.
+    let mut difference = stated ^ found;
+    for _ in 0..=len.saturating_mul(8) {
+        if difference.unbounded_shr(difference.trailing_zeros()) <= u64::from(u8::MAX) {
+            return true;
+        }
+        let bit = difference >> 63;
+        difference = ((difference ^ (bit * crc64_xz::POLYNOMIAL)) << 1) | bit;
+    }
+    false
 }
 
 fn begin(previous: u64) -> Digest {
@@ -205,6 +262,7 @@ impl fmt::Display for ChecksumError {
 }
 
 /// Verifies the bytes of an AOF file against its checksum lines.
+#[derive(Clone)]
 pub(super) struct ChecksumVerifier {
     digest: Digest,
     /// The checksum in the last checksum line.
@@ -213,6 +271,8 @@ pub(super) struct ChecksumVerifier {
     pub(super) since: u64,
     /// The number of valid checksum lines.
     pub(super) checksums: u64,
+    /// Whether the last `#DT:` line was `#DT:open`, so that the bytes after it were written together with a checksum line.
+    pub(super) is_announced: bool,
 }
 
 impl fmt::Debug for ChecksumVerifier {
@@ -232,6 +292,7 @@ impl ChecksumVerifier {
             previous: 0,
             since: at,
             checksums: 0,
+            is_announced: false,
         }
     }
 
@@ -240,6 +301,11 @@ impl ChecksumVerifier {
     #[inline]
     pub(super) fn cover(&mut self, bytes: &[u8]) {
         self.digest.write(bytes);
+    }
+
+    /// The checksum of the bytes since the last `#DT:` line.
+    pub(super) fn checksum(&self) -> u64 {
+        self.digest.sum64()
     }
 
     /// Verifies a `#DT:` line, given without its line end. Its offsets in the file are `at` to `end`. Returns
@@ -253,7 +319,8 @@ impl ChecksumVerifier {
 
         // `since` is the end of the last `#DT:` line, and `previous` the last checksum. Each
         // checksum starts from the one before it, so the lines form a chain.
-        let covered = match Line::parse(line).ok_or(ChecksumError::Line)? {
+        let line = Line::parse(line).ok_or(ChecksumError::Line)?;
+        let covered = match line {
             Line::Open { crc } if crc != self.previous => return Err(ChecksumError::Chain),
             Line::Open { .. } => 0,
             Line::Checksum { len, .. } if len != at - self.since => {
@@ -271,21 +338,20 @@ impl ChecksumVerifier {
 
         self.digest = begin(self.previous);
         self.since = end;
+        self.is_announced = matches!(line, Line::Open { .. });
         Ok(covered)
     }
 
     /// Whether `bytes`, which should be a single record at offset `at`, contain a real checksum line and not just a value
     /// that looks like one. A checksum line is real if its stated length equals its distance from the last checksum line of
-    /// the file, or if it forms a valid chain with another checksum line in `bytes`.
-    pub(super) fn contains_checksum(&self, bytes: &[u8], at: u64) -> bool {
+    /// the file. If the record has an incomplete argument from position `open_arg` on, bytes may be missing or added. Then a
+    /// line is also real if it covers bytes before that argument, which no line of a stored AOF does, and the next one is valid.
+    pub(super) fn contains_checksum(&self, bytes: &[u8], at: u64, open_arg: Option<usize>) -> bool {
         debug_assert!(
             at >= self.since,
             "the record at {at} is before the last seal, which ends at {}",
             self.since
         );
-
-        // A real checksum line is shorter than this.
-        const LINE_BYTES_MAX: usize = 128;
 
         // Setting up the search below costs more than parsing a small record.
         if memchr::memchr(CHECKSUM_PREFIX[0], bytes).is_none() {
@@ -314,7 +380,9 @@ impl ChecksumVerifier {
                 return true;
             }
 
-            previous_line = Some((found, start + end + 1));
+            let in_arg = open_arg.and_then(|arg| start.checked_sub(arg));
+            let reaches_out = in_arg.is_some_and(|in_arg| len > in_arg as u64);
+            previous_line = reaches_out.then_some((found, start + end + 1));
         }
         false
     }
@@ -323,6 +391,7 @@ impl ChecksumVerifier {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dovetail_base::rng::Rng;
 
     const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
@@ -343,6 +412,29 @@ mod tests {
         checksum_writer.append_line(&mut out, from);
         let open = b"#DT:open crc=5541b097f889a633\r\n*1\r\n";
         assert!(out[from..].starts_with(open));
+    }
+
+    #[test]
+    fn the_fast_checksum_is_that_of_the_library() {
+        let mut rng = Rng::new(1);
+        for len in (0..200).chain([1000, 70_001]) {
+            let (previous, mut bytes) = (rng.bits(), vec![0; len]);
+            rng.fill(&mut bytes);
+            let expected = FileChecksum::of(&[&previous.to_le_bytes(), &bytes[..]].concat());
+            assert_eq!(crc(previous, &bytes), expected, "{len}");
+        }
+    }
+
+    #[test]
+    fn one_changed_byte_is_told_from_more() {
+        let bytes = [7; 100];
+        for at in 0..bytes.len() {
+            let mut changed = bytes;
+            changed[at] ^= 0x81;
+            assert!(differ_by_one_byte(crc(1, &bytes), crc(1, &changed), 100));
+            changed[(at + 2) % bytes.len()] = 0;
+            assert!(!differ_by_one_byte(crc(1, &bytes), crc(1, &changed), 100));
+        }
     }
 
     #[test]

@@ -91,6 +91,12 @@ pub fn backlog_seq(prefix: &str, name: &str) -> Option<u64> {
     parse_u64(rest.strip_suffix(".backlog")?.as_bytes())
 }
 
+/// The name of a file with bytes that were cut off the file `name`. `number` counts such files from 1.
+#[must_use]
+pub fn cut_off(name: &str, number: u64) -> String {
+    format!("{name}.cut-{number}")
+}
+
 /// The temporary name of the incremental file after `appendonly` is turned on, until the first base file is written.
 #[must_use]
 pub fn incr_temporary(prefix: &str) -> String {

@@ -7,6 +7,8 @@
 //! Limits: the reader allocates memory for bytes that have arrived, not for a length that the file states.
 //! Not here: repairing a truncated file, and executing the commands.
 
+mod last_file;
+
 use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
 };
@@ -15,6 +17,7 @@ use super::write::is_optional;
 use bytes::Bytes;
 use dovetail_base::number::parse_i64;
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span, split_header};
+use last_file::Lookahead;
 use std::fmt;
 use std::ops::Range;
 
@@ -75,6 +78,8 @@ pub enum FormatError {
     Limit,
     /// The argument does not end after its stated length.
     ArgEnd,
+    /// The argument reaches beyond the end of the file, although complete commands follow it.
+    Length,
     /// An annotation is too long or contains a zero byte.
     Annotation,
 }
@@ -90,6 +95,7 @@ impl fmt::Display for FormatError {
             Self::Number => "a digit or the end of a number was expected",
             Self::Limit => "a count or length is out of range",
             Self::ArgEnd => "the end of a word was expected",
+            Self::Length => "the length before it is wrong, because complete commands follow",
             Self::Annotation => "an annotation is damaged",
         })
     }
@@ -161,6 +167,18 @@ pub enum Tail {
         /// Offset of the first zero.
         zeros: u64,
     },
+    /// A value lacks sectors that a power failure has kept from the disk. Nothing shows that it was ever synced.
+    Hole {
+        /// The length of the valid part, to which the file can be truncated.
+        cut: u64,
+        /// Whether no later batch has reached the disk.
+        is_last_batch: bool,
+    },
+    /// Records were removed from the last batch of commands, but not its checksum line.
+    Edited {
+        /// The length of the part before that line, to which the file can be truncated.
+        cut: u64,
+    },
 }
 
 impl Tail {
@@ -169,7 +187,11 @@ impl Tail {
     pub fn cut(self) -> Option<u64> {
         match self {
             Self::Complete => None,
-            Self::Record { cut } | Self::Transaction { cut } | Self::Zeros { cut, .. } => Some(cut),
+            Self::Record { cut }
+            | Self::Transaction { cut }
+            | Self::Zeros { cut, .. }
+            | Self::Hole { cut, .. }
+            | Self::Edited { cut } => Some(cut),
         }
     }
 }
@@ -185,6 +207,8 @@ enum Stage {
     /// The reader expects only zero bytes up to the end of the file. If another byte follows, it returns the stored
     /// error.
     Zeros(AofError),
+    /// The file has this tail, unless its remaining bytes show that the stored error is right.
+    Rest(Tail, AofError),
     Failed(AofError),
 }
 
@@ -228,14 +252,20 @@ pub struct Reader {
     /// The length of the file; 0 if the bytes come from a connection.
     file_len: u64,
     checker: ChecksumVerifier,
-    /// True for a file, which may have checksum lines; false for changes that arrive on a connection.
+    /// Whether checksum lines are verified, which needs all the commands of a file.
     has_checksums: bool,
+    /// Set if a record seems to contain a checksum line. A later line that is valid proves that it is only a value.
+    swallowed: Option<AofError>,
+    /// `Some` for the last file of an AOF.
+    lookahead: Option<Lookahead>,
     /// Offset of a MULTI whose EXEC has not been read.
     multi: Option<u64>,
     /// The offset after the last complete item outside of a transaction. The file can safely be truncated there.
     cut: u64,
     /// The checksum in the last checksum line before the offset `cut`.
     last_checksum: u64,
+    /// What `cut` was after the last `#DT:` line.
+    verified_cut: u64,
     /// The bytes from this offset on stay in the buffer after they were parsed.
     retained_from: Option<u64>,
 }
@@ -260,15 +290,17 @@ impl Reader {
             file_len: 0,
             checker: ChecksumVerifier::new(at),
             has_checksums: true,
+            swallowed: None,
+            lookahead: None,
             multi: None,
             cut: at,
             last_checksum: 0,
+            verified_cut: at,
             retained_from: None,
         }
     }
 
-    /// A reader for changes that arrive on a connection from offset `at` on. They have no checksum lines, and a value may
-    /// contain text that looks like one.
+    /// A reader that verifies no checksums: for changes that arrive on a connection from offset `at` on, or for the middle of a file.
     #[must_use]
     pub fn for_stream(at: u64) -> Self {
         Self {
@@ -341,6 +373,14 @@ impl Reader {
     #[must_use]
     pub fn with_file_len(mut self, bytes: u64) -> Self {
         self.file_len = bytes;
+        self
+    }
+
+    /// Says whether this is the last file of an AOF. Only that can end with [`Tail::Hole`] or [`Tail::Edited`]. It needs
+    /// [`Self::with_file_len`] too.
+    #[must_use]
+    pub fn with_last_file(mut self, is_last: bool) -> Self {
+        self.lookahead = is_last.then(Lookahead::default);
         self
     }
 
@@ -436,6 +476,32 @@ impl Reader {
         self.cut
     }
 
+    /// The length to which the file must be truncated so that no damaged command stays. It is less than [`Self::cut_at`] if the
+    /// error may lie in an earlier record of the same batch.
+    #[must_use]
+    pub fn intact_len(&self) -> u64 {
+        let is_in_batch = match self.end() {
+            Ok(_) => false,
+            Err(AofError::Corrupt { reason, .. }) => {
+                !matches!(reason, ChecksumError::Line | ChecksumError::Chain)
+            }
+            Err(AofError::Format { .. }) => self.checker.is_announced || self.has_line_ahead(),
+        };
+        if is_in_batch {
+            self.verified_cut
+        } else {
+            self.cut
+        }
+    }
+
+    /// Whether the bytes that are not parsed yet have the checksum line of the current batch.
+    fn has_line_ahead(&self) -> bool {
+        let rest = &self.buf[self.start..self.filled];
+        let open_arg = matches!(self.stage, Stage::Argument(..)).then(|| self.at - self.start);
+        self.checker
+            .contains_checksum(rest, self.offset(), open_arg)
+    }
+
     /// The number of checksum lines that have been read and verified.
     #[must_use]
     pub fn checksums(&self) -> u64 {
@@ -471,6 +537,7 @@ impl Reader {
             Ok(found) => found,
             Err(Stop::NeedsBytes) => return Ok(None),
             Err(Stop::Failed(error)) => {
+                let error = self.swallowed.unwrap_or(error);
                 self.stage = Stage::Failed(error);
                 return Err(error);
             }
@@ -591,13 +658,16 @@ impl Reader {
             self.cut = self.offset();
             self.last_checksum = self.checker.previous;
         }
+        if matches!(found, Found::Verified(_)) {
+            self.verified_cut = self.cut;
+        }
     }
 
     /// Returns how the file ends. Call it after all bytes of the file have been read.
     ///
     /// # Errors
-    /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid checksum line: then
-    /// the file is damaged, not truncated, because a length in that record is wrong.
+    /// Repeats the error of an earlier call. Also fails if a record has a wrong length, and so extends over a checksum line or
+    /// over the last commands: then the file is damaged, not truncated.
     pub fn end(&self) -> Result<Tail, AofError> {
         // `cut` is the length of the valid part, to which the file can be truncated.
         let cut = self.cut;
@@ -606,8 +676,12 @@ impl Reader {
             "the file would get longer, not shorter"
         );
 
+        if let Some(error) = self.swallowed {
+            return Err(error);
+        }
         match self.stage {
             Stage::Failed(error) => return Err(error),
+            Stage::Rest(tail, _) => return Ok(tail),
             Stage::Record if self.start == self.filled => {
                 return Ok(match self.multi {
                     None => Tail::Complete,
@@ -617,9 +691,11 @@ impl Reader {
             _ => {}
         }
 
-        let rest = &self.buf[self.start..self.filled];
-        if self.checker.contains_checksum(rest, self.offset()) {
-            return Err(self.swallowed_checksum(self.offset() + rest.len() as u64));
+        if self.has_line_ahead() {
+            return Err(self.swallowed_checksum(self.base + self.filled as u64));
+        }
+        if let Some(error) = self.lookahead.and_then(|_| self.find_changed_length()) {
+            return Err(error);
         }
 
         Ok(match self.stage {
@@ -725,6 +801,7 @@ impl Reader {
                 }
                 Stage::Argument(len, left) => (self.arg(len)?, Stage::Arguments(left)),
                 Stage::Zeros(error) => return Err(self.skip_zeros(error)),
+                Stage::Rest(tail, error) => return Err(self.skip_rest(tail, error)),
                 Stage::Failed(error) => return Err(Stop::Failed(error)),
             };
         }
@@ -791,12 +868,15 @@ impl Reader {
     fn command(&mut self) -> Result<Found, Stop> {
         debug_assert!(!self.spans.is_empty(), "a command has a name");
         if self.has_checksums {
+            if let Some(ahead) = self.lookahead {
+                self.check_ahead(ahead)?;
+            }
+
             let bytes = &self.buf[self.start..self.at];
             let at = self.offset();
-            if self.longest >= CHECKSUM_BYTES_MIN && self.checker.contains_checksum(bytes, at) {
-                return Err(Stop::Failed(
-                    self.swallowed_checksum(at + bytes.len() as u64),
-                ));
+            if self.longest >= CHECKSUM_BYTES_MIN && self.checker.contains_checksum(bytes, at, None)
+            {
+                self.swallowed = Some(self.swallowed_checksum(at + bytes.len() as u64));
             }
             self.checker.cover(bytes);
         }
@@ -817,11 +897,18 @@ impl Reader {
 
         let line = &self.buf[self.start..self.at];
         let at = self.offset();
-        if line.starts_with(CHECKSUM_PREFIX) {
+        if self.has_checksums && line.starts_with(CHECKSUM_PREFIX) {
             let text = line.strip_suffix(b"\r\n").ok_or(ChecksumError::Line);
             let covered = text.and_then(|text| self.checker.line(text, at, at + line.len() as u64));
-            let covered = covered.map_err(|reason| Stop::Failed(self.corrupt(at, reason)))?;
-            return Ok(Found::Verified(covered));
+            return match covered.map_err(|reason| self.corrupt(at, reason)) {
+                Ok(covered) => {
+                    self.swallowed = None;
+                    self.lookahead = self.lookahead.map(|_| Lookahead::default());
+                    Ok(Found::Verified(covered))
+                }
+                Err(error) if self.lookahead.is_some() => Err(self.on_wrong_line(error)),
+                Err(error) => Err(Stop::Failed(error)),
+            };
         }
 
         // Other annotations count towards the next checksum. `#TS:` gives a timestamp.

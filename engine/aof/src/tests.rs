@@ -1,5 +1,7 @@
 //! Tests of the AOF: write it, then read it truncated, in chunks, or damaged.
 
+mod last_file;
+
 use super::names::BaseFormat;
 use super::*;
 use dovetail_base::rng::Rng;
@@ -38,7 +40,10 @@ struct ReadResult {
 
 /// Reads `log` in chunks. Their lengths are those of `pieces`, repeated.
 fn read_in(log: &[u8], pieces: &[usize]) -> ReadResult {
-    let mut reader = Reader::new(0);
+    read_with(Reader::new(0), log, pieces)
+}
+
+fn read_with(mut reader: Reader, log: &[u8], pieces: &[usize]) -> ReadResult {
     let mut items = Vec::new();
     let mut rest = log;
     let mut lens = pieces.iter().cycle();
@@ -621,16 +626,12 @@ fn a_value_in_a_stream_may_look_like_a_checksum_line() {
     // The length is right: these are the bytes before the line.
     let line = "#DT:crc=0123456789abcdef len=9\r\n";
     let record = format!("*1\r\n${}\r\n{line}\r\n", line.len());
-    let read = |mut reader: Reader| {
-        reader.push(record.as_bytes());
-        let item = reader.next_item();
-        item.map(|item| matches!(item, Some(AofItem::Command { .. })))
-    };
+    let read = |reader| read_with(reader, record.as_bytes(), &[]).end;
     assert!(
         read(Reader::new(0)).is_err(),
         "a record of a file is damaged"
     );
-    assert_eq!(read(Reader::for_stream(0)), Ok(true));
+    assert_eq!(read(Reader::for_stream(0)), Ok(Tail::Complete));
 }
 
 #[test]

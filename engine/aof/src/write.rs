@@ -103,6 +103,17 @@ fn length_line(out: &mut Vec<u8>, mark: u8, len: usize) {
     }
 }
 
+/// The beginning of the annotation of [`synced`].
+pub(super) const SYNCED: &[u8] = b"#SYNCED:";
+
+/// Writes an annotation which says that the first `len` bytes of this file were durable before it. A hole in them is not the
+/// work of a power failure.
+pub fn synced(out: &mut Vec<u8>, len: u64) {
+    out.extend_from_slice(SYNCED);
+    write_i64(out, i64::try_from(len).unwrap_or(i64::MAX));
+    out.extend_from_slice(b"\r\n");
+}
+
 /// Writes SELECT: the next commands apply to database `index`.
 pub fn select(out: &mut Vec<u8>, index: u32) {
     command(out, [b"SELECT".as_slice(), index.to_string().as_bytes()]);

@@ -32,6 +32,7 @@ mod chunked_vec;
 mod cold;
 mod compressed;
 mod crc16;
+pub mod crc64_xz;
 mod directory;
 pub mod dot_product;
 mod entry_ref;

@@ -21,6 +21,7 @@ use super::persistence::{Save, SharedDisk};
 use super::poller::{SystemError, Wake};
 use super::save_file::{BackgroundSave, Packer, Part, RawData};
 use bytes::Bytes;
+use dovetail_aof::FileChecksum;
 use dovetail_base::Micros;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -62,6 +63,17 @@ pub enum Claim {
     Shared,
     /// No other server.
     Exclusive,
+    /// Like `Shared`, but no other server whose claim has the same key. See [`Self::of_aof`].
+    Aof(u32),
+}
+
+impl Claim {
+    /// The claim of a server with this `appendfilename`. Servers with other names may share the directory.
+    #[must_use]
+    pub fn of_aof(name: &str) -> Self {
+        let [low, high, higher, highest, ..] = FileChecksum::of(name.as_bytes()).to_le_bytes();
+        Self::Aof(u32::from_le_bytes([low, high, higher, highest]))
+    }
 }
 
 /// The parts of a file that a sync makes durable.
@@ -344,13 +356,12 @@ pub trait Disk: fmt::Debug {
     fn make_folder_with(&mut self, path: &Path, _access: Access<'_>) -> DiskResult<()> {
         self.make_folder(path)
     }
-    /// Claims the directory of the AOF for this disk and all its handles, until they are dropped or claim another one. A disk may
-    /// make a shared claim exclusive. The default,
-    /// which suits a backend that only one process uses, does nothing.
+    /// Claims the directory of the AOF for this disk and all its handles, until they are dropped or make another claim. A disk
+    /// may make any claim exclusive. The default, which suits a backend that only one process uses, does nothing.
     ///
     /// # Errors
-    /// `EBUSY` if another server's claim conflicts with it, and `ENOENT` if there is no such directory. A shared claim succeeds where locks
-    /// do not work.
+    /// `EBUSY` if another server's claim conflicts with it, and `ENOENT` if there is no such directory. Where locks do not work, a
+    /// shared claim succeeds, and that of an AOF fails with [`ErrorKind::Unsupported`].
     fn claim_folder(&mut self, _path: &Path, _claim: Claim) -> DiskResult<()> {
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! and [`History`].
 
 mod backlog;
+mod cut_off;
 mod error;
 mod files;
 mod history;
@@ -12,7 +13,8 @@ mod log;
 mod settings;
 
 pub use backlog::{Backlog, BacklogFile};
-pub use error::{PersistError, PersistResult};
+pub use cut_off::keep_cut_off;
+pub use error::{PersistError, PersistResult, drop_damaged_command, shell_word};
 pub use files::{FileRole, Format, Save, SaveKind, StoredFile, StoredFiles, unfinished_stem};
 pub use history::{ColdFiles, History, HistoryRequest, HistoryStatus};
 pub use hot_backup::HotBackup;

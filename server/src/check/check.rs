@@ -292,7 +292,8 @@ fn check_log(
     place: Place,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let outcome = log::read(source, from, args).map_err(Unreadable::reading)?;
+    let outcome =
+        log::read(source, from, place == Place::Last, args).map_err(Unreadable::reading)?;
     // A command of a module that Dovetail does not have gives a verdict of its own.
     let of_module = outcome
         .log

@@ -1,6 +1,7 @@
 //! Finds and reads the manifests of AOFs, and creates private files.
 
 use super::report::Unreadable;
+use dovetail_aof::Manifest;
 use dovetail_config::Persistence;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -70,6 +71,24 @@ pub(crate) fn manifests_in(folder: &Path) -> Result<Vec<String>, Unreadable> {
 
 fn is_manifest_name(name: &str) -> bool {
     name.ends_with(SUFFIX) && !name.starts_with(TEMPORARY)
+}
+
+/// The manifest in the same directory that lists the file at `path` for loading, with its path.
+pub(crate) fn manifest_listing(path: &Path) -> Result<Option<(PathBuf, Manifest)>, Unreadable> {
+    let folder = folder_of(path);
+    for name in manifests_in(folder)? {
+        let manifest = folder.join(name);
+        let listed = Manifest::parse(&read_manifest(&manifest)?).unwrap_or_default();
+        if listed.loaded().any(|file| path.ends_with(&file.name)) {
+            return Ok(Some((manifest, listed)));
+        }
+    }
+    Ok(None)
+}
+
+/// The `appendfilename` of the server that has written the manifest at `path`.
+pub(crate) fn aof_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()?.strip_suffix(SUFFIX)
 }
 
 /// The text of a manifest.

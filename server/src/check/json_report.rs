@@ -185,6 +185,8 @@ fn tail(file: &FileReport) -> Value {
         Tail::Record { .. } => "record",
         Tail::Transaction { .. } => "transaction",
         Tail::Zeros { .. } => "zeros",
+        Tail::Hole { .. } => "hole",
+        Tail::Edited { .. } => "edited",
     };
     let inside = enclosed.map(|inside| {
         json!({

@@ -66,6 +66,8 @@ pub(crate) struct Log {
     pub(crate) unusable: Unusable,
     /// Offset up to which the AOF is intact.
     pub(crate) whole_to: u64,
+    /// Offset up to which its format is valid. A checksum can show that some of these records are damaged.
+    pub(crate) parsed_to: u64,
 }
 
 /// Complete commands found inside a record that seems incomplete. They suggest that the record has a damaged length,
@@ -91,10 +93,16 @@ pub(crate) struct Outcome {
 }
 
 /// Reads the commands of an AOF. They begin at the offset `from`, which is the position of `source`.
-pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::Result<Outcome> {
+pub(crate) fn read(
+    mut source: SourceFile,
+    from: u64,
+    is_last: bool,
+    args: &Arguments,
+) -> io::Result<Outcome> {
     let mut reader = Reader::new(from)
         .with_arg_limit(args.proto_max_bulk_len)
-        .with_file_len(source.len());
+        .with_file_len(source.len())
+        .with_last_file(is_last);
     let mut counter = Counter {
         until: args.truncate_to_timestamp,
         ..Counter::default()
@@ -112,7 +120,8 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     let mut log = counter.log;
     log.checksums.number = reader.checksums();
     log.from = from;
-    log.whole_to = reader.cut_at();
+    log.whole_to = reader.intact_len();
+    log.parsed_to = reader.cut_at();
     Ok(Outcome {
         log,
         end,

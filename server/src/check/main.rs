@@ -133,19 +133,26 @@ fn run(args: &Arguments) -> Status {
 /// Checks the format of the files at `path`, and whether a server loads them.
 fn examine(path: &Path, args: &Arguments) -> Checked {
     let mut checked = check::check(path, args);
-    trial::load(&mut checked, args);
+    // The command that a server prints lacks the options with which a trial would load the same files.
+    if !args.drop_damaged {
+        trial::load(&mut checked, args);
+    }
     unusable::judge(&mut checked);
     checked
 }
 
 /// Checks one path of the command line, and repairs or truncates the AOF if requested.
 fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
-    let checked = examine(path, args);
+    // The server names the damaged file, but the later files of its AOF must go too.
+    let listing = args.drop_damaged.then(|| folder::manifest_listing(path));
+    let manifest = listing.and_then(|it| Some(it.ok()??.0));
+    let checked = examine(manifest.as_deref().unwrap_or(path), args);
     if !args.json {
         print(&text_report::whole_text(&checked));
     }
     let request = match args.truncate_to_timestamp {
         Some(until) => CutRequest::Later(until),
+        None if args.drop_damaged => CutRequest::Damaged,
         None if args.fix => return fix(checked, args),
         None => {
             let status = checked.status();
@@ -201,8 +208,13 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
     let remark = match outcome {
         Ok(Outcome::Done(cut)) => {
             entry.checked = examine(&entry.checked.path, args);
+            let kept = cut.kept.iter();
+            let kept: Vec<_> = kept
+                .map(|path| format!("The removed bytes are kept in {}\n", path.display()))
+                .collect();
             let remark = format!(
-                "Cut to {} bytes and synced to the disk. Checked again:\n{}",
+                "{}Cut to {} bytes and synced to the disk. Checked again:\n{}",
+                kept.concat(),
                 text_report::grouped(cut.to),
                 text_report::verdict_text(&entry.checked)
             );
@@ -228,6 +240,9 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
     let status = if is_left {
         Status::Unreadable
+    } else if request == CutRequest::Damaged && entry.cut.is_some() {
+        // The verdict on a checkpoint before the cut depends on `--tiered-dir`.
+        Status::Whole
     } else {
         entry.checked.status()
     };

@@ -3,7 +3,7 @@
 use super::folder;
 use super::log::EnclosedCommands;
 use super::preview::first_words;
-use super::report::{Checked, FileReport, Role, Status, Verdict};
+use super::report::{Checked, Damage, FileReport, Role, Status, Verdict};
 use super::salvage::{replace_file, unshare};
 use super::text_report::{date_text, enclosed_text, grouped, plural, seconds_of};
 use anyhow::{Error, Result, anyhow, bail};
@@ -12,6 +12,7 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::persistence::verify_backup_file;
 use dovetail_seam::disk::{Claim, Disk as _};
 use dovetail_seam::error::ErrorKind;
+use dovetail_seam::persistence::{PersistError, keep_cut_off};
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -23,6 +24,8 @@ pub(crate) enum CutRequest {
     Tail,
     /// All commands after this time, in unix seconds.
     Later(i64),
+    /// The first damaged write and all later ones. They are kept in other files.
+    Damaged,
 }
 
 /// A file that was truncated.
@@ -35,6 +38,8 @@ pub(crate) struct Cut {
     pub(crate) to: u64,
     /// The later files of the AOF, which were deleted.
     pub(crate) removed: Vec<PathBuf>,
+    /// The copies of all removed bytes, if the request keeps them.
+    pub(crate) kept: Vec<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,14 +78,26 @@ pub(crate) fn repair(
     let plan = match request {
         CutRequest::Tail => tail_plan(checked)?,
         CutRequest::Later(until) => time_plan(checked, until)?,
+        CutRequest::Damaged => damage_plan(checked)?,
     };
     let Some(plan) = plan else {
         return Ok(Outcome::Nothing);
     };
 
+    let path = &plan.file.path;
+    let folder = folder::folder_of(path);
+    let listing = folder::manifest_listing(path);
+    let listing = listing.map_err(|why| anyhow!("{}: {why}", folder.display()))?;
+
     // A file given without its manifest may be followed by others, and must then not be cut.
-    if plan.file.role == Role::Alone {
-        refuse_before_others(&plan.file.path)?;
+    if plan.file.role == Role::Alone
+        && let Some((manifest, listed)) = &listing
+        && listed
+            .loaded()
+            .last()
+            .is_some_and(|last| !path.ends_with(&last.name))
+    {
+        return Err(not_last(path, manifest));
     }
     // Complete commands inside the torn record cast doubt on the cut, so `--yes` is not enough.
     if has_agreed && let Some(doubt) = &plan.doubt {
@@ -92,8 +109,10 @@ pub(crate) fn repair(
 
     // The claim lasts until the cut is done.
     let mut disk = SystemDisk::new();
-    let folder = folder::folder_of(&plan.file.path);
-    if let Err(error) = disk.claim_folder(folder, Claim::Shared)
+    let name = listing
+        .as_ref()
+        .and_then(|(manifest, _)| folder::aof_name(manifest));
+    if let Err(error) = disk.claim_folder(folder, name.map_or(Claim::Shared, Claim::of_aof))
         && error.kind() == ErrorKind::Locked
     {
         bail!("a running server uses {}; stop it first", folder.display());
@@ -102,7 +121,11 @@ pub(crate) fn repair(
     let failed = |error| io_error("ask about", &plan.file.path, &error);
     explain(&plan, talk).map_err(failed)?;
     if has_agreed || plan.is_lossless() || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
-        cut(&plan, checked).map(Outcome::Done)
+        let kept = match request {
+            CutRequest::Damaged => keep_removed(&mut disk, &plan)?,
+            CutRequest::Tail | CutRequest::Later(_) => Vec::new(),
+        };
+        cut(&plan, checked, kept).map(Outcome::Done)
     } else {
         Ok(Outcome::Declined)
     }
@@ -174,6 +197,46 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
     first.map_or(Ok(None), |file| Err(damage(file)))
 }
 
+/// Plans the removal of the first damaged write and all later ones. Without one, it removes an incomplete end.
+fn damage_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
+    for (index, file) in checked.files.iter().enumerate() {
+        let to = match (&file.verdict, &file.log) {
+            (Verdict::Damaged(Damage::Write(PersistError::DamagedWrite(_, bytes))), _) => {
+                bytes.start
+            }
+            (
+                Verdict::Damaged(Damage::Log(_) | Damage::TornInMiddle(_)) | Verdict::Torn { .. },
+                Some(log),
+            ) => log.whole_to,
+            // A check of cold values needs options that the server's message does not have.
+            (Verdict::Damaged(Damage::Cold(_)), _) => continue,
+            (Verdict::Damaged(_), _) => return Err(damage(file)),
+            _ => continue,
+        };
+        return Ok(Some(Plan {
+            file,
+            to,
+            why: "it is intact only up to the following write".to_owned(),
+            doubt: None,
+            later_files: &checked.files[index + 1..],
+        }));
+    }
+    Ok(None)
+}
+
+/// Copies all bytes that `plan` removes. Returns the paths of the copies.
+fn keep_removed(disk: &mut SystemDisk, plan: &Plan<'_>) -> Result<Vec<PathBuf>> {
+    let later = plan.later_files.iter().map(|file| (file, 0));
+    let parts = [(plan.file, plan.to)].into_iter().chain(later);
+    parts
+        .filter(|(file, from)| file.data_after(*from) > 0)
+        .map(|(file, from)| {
+            keep_cut_off(disk, &file.path, from..file.data_after(0))
+                .map_err(|error| anyhow!("cannot keep the removed bytes: {error}"))
+        })
+        .collect()
+}
+
 /// Plans the removal of all commands after the time `until`. It is allowed only if everything before them is intact.
 /// Damage after the cut does not matter, as it is removed too.
 fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
@@ -236,27 +299,6 @@ fn refuse_later_snapshot(files: &[FileReport], until: i64) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a manifest in the same directory lists the file at `path` and further files after it.
-fn refuse_before_others(path: &Path) -> Result<()> {
-    let folder = folder::folder_of(path);
-    let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
-        return Ok(());
-    };
-    let failed = |why| anyhow!("{}: {why}", folder.display());
-    for manifest in folder::manifests_in(folder).map_err(failed)? {
-        let manifest = folder.join(manifest);
-        let text = folder::read_manifest(&manifest);
-        let text = text.map_err(|why| anyhow!("{}: {why}", manifest.display()))?;
-        let listed = Manifest::parse(&text).unwrap_or_default();
-        let names: Vec<&str> = listed.loaded().map(|file| file.name.as_str()).collect();
-        let position = names.iter().position(|known| *known == name);
-        if position.is_some_and(|position| position + 1 < names.len()) {
-            return Err(not_last(path, &manifest));
-        }
-    }
-    Ok(())
-}
-
 /// Prints what will be removed.
 fn explain(plan: &Plan<'_>, talk: &mut dyn Write) -> io::Result<()> {
     let path = plan.file.path.display();
@@ -291,7 +333,7 @@ pub(crate) fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result
 }
 
 /// Removes the later files, and then truncates the file. A crash between any two steps leaves a valid AOF.
-fn cut(plan: &Plan<'_>, checked: &Checked) -> Result<Cut> {
+fn cut(plan: &Plan<'_>, checked: &Checked, kept: Vec<PathBuf>) -> Result<Cut> {
     let path = &plan.file.path;
     let failed = |doing| move |error| io_error(doing, path, &error);
     refuse_change(plan.file)?;
@@ -313,6 +355,7 @@ fn cut(plan: &Plan<'_>, checked: &Checked) -> Result<Cut> {
         len: plan.file.size(),
         to: plan.to,
         removed: removed.collect(),
+        kept,
     })
 }
 

@@ -124,6 +124,12 @@ fn tail_text(tail: Tail) -> String {
             "ends with zeros from byte {zeros} on, as after a crash (the complete records end at \
              byte {cut})"
         ),
+        Tail::Hole { cut, .. } => format!(
+            "has a torn value among its unsynced writes, as after a power failure (the intact records end at byte {cut})"
+        ),
+        Tail::Edited { cut } => {
+            format!("ends with the checksum of removed commands, from byte {cut} on")
+        }
     }
 }
 

@@ -112,11 +112,21 @@ fn notes(out: &mut String, file: &FileReport) {
     if let Verdict::Damaged(Damage::Log(AofError::Format { .. })) = &file.verdict
         && let Some(log) = &file.log
     {
-        let lost = file.data_after(log.whole_to.min(file.bytes));
+        let lost = file.data_after(log.parsed_to.min(file.bytes));
         put!(
             out,
             "  if this is the last file of the AOF, a server with aof-load-corrupt-tail-max-size {lost} starts without the \
              writes from the damage on"
+        );
+    }
+
+    if matches!(
+        file.verdict,
+        Verdict::Damaged(Damage::Log(_) | Damage::TornInMiddle(_))
+    ) {
+        put!(
+            out,
+            "  --drop-damaged moves the damaged write and all later ones into another file"
         );
     }
 

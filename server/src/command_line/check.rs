@@ -50,6 +50,9 @@ Repairing:
   transaction, or ends with zeros. --fix removes it. It never removes damage from a snapshot, from
   the middle of a log, or from any file of a log except the last.
 
+  --drop-damaged cuts a log before any damaged write, so that a server starts with the earlier
+  ones. It keeps the removed bytes in files whose names end with .cut-1, .cut-2 and so on.
+
   After a crash of a server with `disk direct`, --fix also removes the preallocated space at the end
   of the log, so that Redis and Valkey can load it.
 
@@ -109,10 +112,13 @@ pub struct Arguments {
     /// Remove a log's torn tail or a checkpoint's damaged cold values; asks for confirmation
     #[arg(long, conflicts_with = "truncate_to_timestamp")]
     pub fix: bool,
+    /// Move a log's first damaged write and all later ones into another file; asks for confirmation
+    #[arg(long, conflicts_with_all = ["fix", "truncate_to_timestamp", "copy"])]
+    pub drop_damaged: bool,
     /// Remove all commands logged after this time; asks for confirmation. The log must have been written with aof-timestamp-enabled
     #[arg(long, value_name = "UNIX_SECS")]
     pub truncate_to_timestamp: Option<i64>,
-    /// Do not ask for confirmation. Nothing is removed if the damage looks worse than a torn tail
+    /// Do not ask for confirmation. --fix then removes nothing if the damage looks worse than a torn tail
     #[arg(short, long)]
     pub yes: bool,
     /// Copy the first FILE to the second, in a format that this server version or a later one can load

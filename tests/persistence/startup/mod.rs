@@ -1,7 +1,9 @@
 //! Starts in unusual folders, as accidents, other servers and operators leave them: the server must load the
 //! right data, or refuse with the reason.
 
+mod damage;
 mod file_types;
+mod locking;
 mod manifests;
 mod records;
 mod renamed;
@@ -12,6 +14,7 @@ mod two_copies;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
@@ -19,6 +22,8 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
+use dovetail_tests::programs::run;
+use dovetail_tests::setup::checker;
 use dovetail_tests::{Launch, Setup};
 
 /// The name of the only increment in most cases.
@@ -126,6 +131,15 @@ fn refuses_at(
         );
     }
     refusal.ensure_log_names(file, at.start as u64..at.end as u64)
+}
+
+/// Runs the command that the `log` of a refused start prints, exactly as it is printed, and agrees to its question.
+pub(crate) fn run_advice(log: &str) -> Result<()> {
+    let (_, advice) = log.split_once("run: ").with_context(|| log.to_owned())?;
+    let programs = checker()?.with_file_name("");
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", advice.lines().next().unwrap_or_default()]);
+    run(shell.env("PATH", programs), b"y\n").map(drop)
 }
 
 /// All files in a folder, except for the output of the server.

@@ -60,6 +60,11 @@ fn a_torn_end_of_the_last_file_is_truncated(setup: &Setup) -> Result<()> {
         let dir = Folder::new(LONE).file(INCR, bytes).make()?;
         // Without a timestamp, the bytes after the cut are known.
         let launch = logging(setup).option("aof-timestamp-enabled", "no");
+        let launch = if setup.is_dovetail() {
+            launch.option("aof-checksum", "no")
+        } else {
+            launch
+        };
         let verdict = loads(&launch, dir, &[("a", "1"), ("b", "2")]);
         let verdict = verdict.and_then(|(dir, log)| {
             let file = fs::read(aof_folder(dir.path()).join(INCR))?;
@@ -122,7 +127,7 @@ fn a_damaged_end_is_dropped_up_to_the_configured_size(setup: &Setup) -> Result<(
     );
 
     let at = whole.len()..bytes.len();
-    let remedy = format!("set aof-load-corrupt-tail-max-size to {}", damage.len());
+    let remedy = format!("the tail has {} bytes", damage.len());
     let path = format!("/{INCR}");
     for size in [0, damage.len() - 1] {
         let dir = Folder::new(LONE).file(INCR, bytes.clone()).make()?;

@@ -373,11 +373,10 @@ impl Layer for Direct {
         self.footer_key
     }
 
-    /// A second writer would overwrite this one's bytes, and trim the file to the length that it remembers.
-    fn claim_folder(&mut self, below: &mut dyn Disk, path: &Path, _: Claim) -> DiskResult<()> {
+    fn claim_folder(&mut self, below: &mut dyn Disk, path: &Path, claim: Claim) -> DiskResult<()> {
         // The directory of the AOF may be a mount point or a link.
         disk_call(|| expect_tested_file_system(path))?;
-        below.claim_folder(path, Claim::Exclusive)
+        below.claim_folder(path, claim)
     }
 
     fn buffer_memory(&self, below: &dyn Disk) -> usize {

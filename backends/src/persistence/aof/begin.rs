@@ -3,7 +3,7 @@
 use super::super::files::Files;
 use super::super::folder::Folder;
 use super::super::rdb;
-use super::recover::{await_claim, recover_last_file};
+use super::recover::recover_last_file;
 use super::rewrite::create_temporary_increment;
 use super::writer::Increment;
 use dovetail_aof::{ChecksumWriter, Manifest};
@@ -37,7 +37,7 @@ pub(super) struct Opened {
 impl Opener<'_> {
     /// Like [`Self::find_stored`], but first undoes what a crash has done to the last file.
     pub(super) fn find_after_crash(&mut self) -> PersistResult<StoredFiles> {
-        await_claim(&self.folder)?;
+        self.folder.claim()?;
         self.folder.load()?;
         let note = recover_last_file(&self.files, &self.folder, self.settings)?;
         let mut stored = self.find_stored()?;

@@ -370,6 +370,7 @@ impl OpenAof {
                 let file = self.writer.increment().file;
                 let offset = self.writer.written();
                 self.syncs.start(now, &self.files, file, offset);
+                self.writer.on_sync_begun();
             }
 
             if !self.is_write_due() {
@@ -383,6 +384,7 @@ impl OpenAof {
     fn poll_sync(&mut self) {
         let path = &self.writer.increment().path;
         self.syncs.poll(self.now.monotonic, &self.files, path);
+        self.writer.on_durable(self.syncs.durable());
     }
 
     /// The time of the next write. Under `appendfsync always` it is that of the next fsync, because no reply gains from an

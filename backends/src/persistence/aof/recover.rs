@@ -4,31 +4,12 @@ use super::super::files::Files;
 use super::super::folder::Folder;
 use dovetail_aof::footer::{self, DataEnd};
 use dovetail_seam::disk::{Disk, Open};
-use dovetail_seam::persistence::{PersistError, PersistResult, Settings};
+use dovetail_seam::persistence::{PersistError, PersistResult, Settings, keep_cut_off};
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
-
-/// A killed server keeps its claim until the kernel has freed its memory.
-const CLAIM_PATIENCE: Duration = Duration::from_secs(5);
-const CLAIM_RETRY_AFTER: Duration = Duration::from_millis(10);
 
 /// A failed fsync stops the writes, so the bytes that it has lost are near the end. Reading more from the device would slow
 /// down every restart.
 const VERIFIED_BYTES: u64 = 16 << 20;
-
-/// Claims the directory, and waits a little if another server has it.
-pub(super) fn await_claim(folder: &Folder) -> PersistResult<()> {
-    let deadline = Instant::now() + CLAIM_PATIENCE;
-    loop {
-        match folder.claim() {
-            Err(PersistError::InUse(_)) if Instant::now() < deadline => {
-                thread::sleep(CLAIM_RETRY_AFTER);
-            }
-            claimed => return claimed,
-        }
-    }
-}
 
 /// Leaves an ordinary file, all of which is on the device. Returns a note for the log if it had to trim the file.
 pub(super) fn recover_last_file(
@@ -55,6 +36,20 @@ pub(super) fn recover_last_file(
     expect_trimmable(&mut **files.disk(), &path, end.clone(), settings)?;
 
     let len = end.later.start;
+    let dropped = match end.later.end - len {
+        0 => "no data".to_owned(),
+        // The incomplete write was not confirmed, so a full disk need not stop the start.
+        bytes => match keep_cut_off(&mut **files.disk(), &path, end.later) {
+            Ok(kept) => format!(
+                "{bytes} bytes of an incomplete write. They are kept in {}",
+                kept.display()
+            ),
+            Err(error) => {
+                format!("{bytes} bytes of an incomplete write. They cannot be kept: {error}")
+            }
+        },
+    };
+
     let is_linked = files.disk().is_linked(&path);
     if is_linked {
         // Under its other name, the file may belong to a running server.
@@ -66,10 +61,6 @@ pub(super) fn recover_last_file(
         files.cut(&path, len)?;
     }
 
-    let dropped = match end.later.end - len {
-        0 => "no data".to_owned(),
-        bytes => format!("{bytes} bytes of an incomplete write"),
-    };
     Ok(Some(format!(
         "{} ends with space that `disk direct` had preallocated: trimming it at byte {len}, which drops {dropped}",
         path.display()

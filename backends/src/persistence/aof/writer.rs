@@ -5,6 +5,7 @@
 
 use super::super::files::Files;
 use super::super::jobs::Jobs;
+use dovetail_aof::checksum::SECTOR_BYTES;
 use dovetail_aof::{ChecksumWriter, write};
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, DiskResult, FileId};
@@ -76,6 +77,18 @@ impl Batch {
     }
 }
 
+/// Decides when the file gets a `#SYNCED:` line. Only an announced batch needs one behind it, because a start takes no other
+/// damage than a hole in such a batch for the work of a power failure.
+#[derive(Debug, Default)]
+struct SyncNotes {
+    /// Whether a batch has been announced that no sync has begun to cover.
+    has_announced: bool,
+    /// The offset of the changes, and the length of the file, that the running sync covers.
+    running: Option<(u64, u64)>,
+    /// The length that the next batch reports as durable.
+    due: Option<u64>,
+}
+
 /// Writes to the end of the AOF.
 #[derive(Debug)]
 pub(super) struct Writer {
@@ -85,6 +98,7 @@ pub(super) struct Writer {
     may_defer: bool,
     /// The time in the last timestamp annotation (`aof-timestamp-enabled`) of this file, in unix seconds.
     second: Option<u64>,
+    sync_notes: SyncNotes,
     batch: Batch,
     /// When `batch` is to be written. `None` if it has no change.
     write_at: Option<Micros>,
@@ -115,6 +129,11 @@ impl Writer {
         Self {
             jobs: Jobs::new(files.new_handle()),
             files,
+            // The start has synced the file.
+            sync_notes: SyncNotes {
+                due: Some(increment.len).filter(|len| *len >= SECTOR_BYTES as u64),
+                ..SyncNotes::default()
+            },
             increment,
             may_defer: false,
             second: None,
@@ -201,7 +220,15 @@ impl Writer {
 
     fn push_annotated(&mut self, now: Now, records: &[u8], settings: &Settings) {
         let bytes = &mut self.batch.bytes;
+        let checksums = &mut self.increment.checksum_writer;
+        if settings.checksums {
+            self.sync_notes.has_announced |= checksums.begin_batch(bytes, records.len());
+        }
+
         let from = bytes.len();
+        if let Some(len) = self.sync_notes.due.take_if(|_| settings.checksums) {
+            write::synced(bytes, len);
+        }
         let second = now.unix_secs();
         if settings.timestamps && self.second != Some(second) {
             write::timestamp(bytes, i64::try_from(second).unwrap_or(i64::MAX));
@@ -210,9 +237,25 @@ impl Writer {
         bytes.extend_from_slice(records);
 
         if settings.checksums {
-            self.increment.checksum_writer.append_line(bytes, from);
+            checksums.append_line(bytes, from);
         } else {
-            self.increment.checksum_writer.skip();
+            checksums.skip();
+        }
+    }
+
+    /// Notes that a sync of all written changes has begun.
+    pub(super) fn on_sync_begun(&mut self) {
+        if self.sync_notes.has_announced {
+            self.sync_notes.running = Some((self.written, self.increment.len));
+            self.sync_notes.has_announced = self.waiting_bytes() > 0;
+        }
+    }
+
+    /// Notes that all changes before the offset `durable` survive a power failure.
+    pub(super) fn on_durable(&mut self, durable: u64) {
+        let notes = &mut self.sync_notes;
+        if let Some((_, len)) = notes.running.take_if(|(end, _)| *end <= durable) {
+            notes.due = Some(len);
         }
     }
 
@@ -312,6 +355,7 @@ impl Writer {
             "changes with the checksums of one file would go to another"
         );
         self.second = None;
+        self.sync_notes = SyncNotes::default();
         self.may_defer = false;
         std::mem::replace(&mut self.increment, next)
     }

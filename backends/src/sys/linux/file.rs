@@ -23,6 +23,25 @@ pub(crate) fn is_in_memory(path: &Path) -> bool {
     statfs(path).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC)
 }
 
+/// Whether `path` is on a file system that other machines can mount too.
+pub(crate) fn is_on_network(path: &Path) -> bool {
+    // NFS, three versions of SMB, Ceph, 9P, two of AFS, Lustre, GFS2 and OCFS2.
+    const MAGICS: [FsWord; 11] = [
+        0x6969,
+        0x517B,
+        0xFF53_4D42,
+        0xFE53_4D42,
+        0x00C3_6400,
+        0x0102_1997,
+        0x5346_414F,
+        0x6B41_4653,
+        0x0BD0_0BD0,
+        0x0116_1970,
+        0x7461_636F,
+    ];
+    statfs(path).is_ok_and(|stats| MAGICS.contains(&stats.f_type))
+}
+
 /// Whether `path` is on XFS, or on ext4 or one of its predecessors.
 #[must_use]
 pub fn is_ext4_or_xfs(path: &Path) -> bool {

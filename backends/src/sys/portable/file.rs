@@ -16,6 +16,11 @@ pub(crate) fn is_in_memory(_path: &Path) -> bool {
     false
 }
 
+/// There is no portable way to recognize a network file system.
+pub(crate) fn is_on_network(_path: &Path) -> bool {
+    false
+}
+
 /// Only Linux has these file systems.
 #[must_use]
 pub fn is_ext4_or_xfs(_path: &Path) -> bool {

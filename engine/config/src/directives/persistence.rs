@@ -132,8 +132,8 @@ group! {
 
         /// How files reach the disk. `system` uses the page cache and `fdatasync`, as Redis does. `direct` needs
         /// Linux with `io_uring`, and ext4 or XFS. It changes only the AOF under `appendfsync always`: it zeroes space
-        /// ahead and overwrites it with direct I/O, which takes less CPU time and writes far fewer bytes. It shares
-        /// `appenddirname` with no other server. After a crash, Redis loads that AOF only after `dovetail-check --fix`.
+        /// ahead and overwrites it with direct I/O, which takes less CPU time and writes far fewer bytes.
+        /// After a crash, Redis loads that AOF only after `dovetail-check --fix`.
         disk: BackendName = "system".into(),
         "disk", Kind::Backend(Selector::Disk), StartOnly, Live;
 
@@ -181,7 +181,7 @@ group! {
         "auto-aof-rewrite-min-size", MEMORY, Mutable, Live;
 
         /// What to do at startup if the append-only file ends with an incomplete record. With `yes`, the
-        /// server removes the record. With `no`, it refuses to start.
+        /// server moves the record into a file of its own. With `no`, it refuses to start.
         aof_load_truncated: bool = true,
         "aof-load-truncated", Kind::Bool, Mutable, Live;
 
@@ -203,7 +203,7 @@ group! {
         /// Whether to write a checksum after each batch of records in the append-only file. Dovetail verifies
         /// these checksums on load, while Redis and Valkey ignore them. The replication modes `quorum` and
         /// `all` enable them automatically.
-        aof_checksum: bool = false,
+        aof_checksum: bool = true,
         "aof-checksum", Kind::Bool, Mutable, Live;
 
         /// Whether the server flushes an AOF rewrite to disk incrementally, so that the fsync

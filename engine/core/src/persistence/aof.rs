@@ -224,6 +224,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
         }
     }
 
+    ctx.server.persistence.check_aof_lock(ctx.host, ctx.config);
     update_recording(ctx);
     ctx.propagation.force_select();
 

@@ -434,6 +434,9 @@ impl PersistenceState {
             self.backend.transition = None;
             self.schedule_snapshot_after_aof(config);
             self.install(next, now, config);
+            if had_aof {
+                self.release_aof_lock(config);
+            }
             return Ok(lost.or(lost_by_old));
         }
 

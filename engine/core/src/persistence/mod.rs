@@ -11,6 +11,7 @@
 //! - Closing the AOF cancels an unfinished hot backup.
 
 mod aof;
+mod aof_lock;
 mod aof_position;
 mod api;
 mod backend;

@@ -483,6 +483,11 @@ impl PersistenceState {
         Ok(vec![snapshot_file(path, len)])
     }
 
+    /// Whether [`Self::cut`] changes the file.
+    pub(super) fn can_cut(&mut self, config: &Config) -> bool {
+        self.keeps_aof() || self.open_built_in_aof(config).keeps_aof()
+    }
+
     /// Truncates a damaged file of the AOF to `len` bytes. An engine that has no backend with a log leaves the file as it is.
     ///
     /// # Errors

@@ -28,7 +28,7 @@ pub enum PersistError {
     DamagedWrite(PathBuf, Range<u64>),
     /// The AOF file at this path has a footer, and its data end with these bytes of a torn write, which may not be dropped.
     TornWrite(PathBuf, Range<u64>),
-    /// Another server uses the AOF in this directory, and one of the two cannot share it.
+    /// Another server uses the AOF in this directory.
     InUse(PathBuf),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
@@ -104,9 +104,9 @@ impl fmt::Display for PersistError {
             Self::DamagedWrite(path, bytes) => write!(
                 out,
                 "a confirmed write at byte {at} has changed, or the file was copied while its server ran. Restore a backup, or \
-                 promote a replica. To start without that write and all later ones, which are {} bytes, keep a copy of the file, and run: truncate -s {at} {}",
+                 promote a replica. To start without that write and all later ones, which are {} bytes, run: {}",
                 bytes.end - bytes.start,
-                shell_word(path),
+                drop_damaged_command(path),
                 at = bytes.start
             ),
             Self::TornWrite(path, bytes) => write!(
@@ -118,7 +118,7 @@ impl fmt::Display for PersistError {
             ),
             Self::InUse(folder) => write!(
                 out,
-                "{} is in use by another server, and a server with `disk direct` cannot share its AOF. Stop the other server first",
+                "the AOF in {} is in use by another server. Stop that server, or give this one its own dir or appendfilename",
                 folder.display()
             ),
             Self::Changed(path) => {
@@ -130,8 +130,15 @@ impl fmt::Display for PersistError {
     }
 }
 
+/// The command that moves the damage in the AOF file at `path`, and all later writes, into files of their own.
+#[must_use]
+pub fn drop_damaged_command(path: &Path) -> String {
+    format!("dovetail-check --drop-damaged --yes {}", shell_word(path))
+}
+
 /// A path as one word of a command that an operator can paste.
-fn shell_word(path: &Path) -> String {
+#[must_use]
+pub fn shell_word(path: &Path) -> String {
     format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }
 

@@ -172,7 +172,7 @@ impl Inspector {
     fn has_write(&self, file: &StoredFile, offset: u64) -> Option<bool> {
         let mut source = FileSource::open(self.disk.clone(), &file.path).ok()?;
         source.seek(offset);
-        let mut reader = Reader::new(offset).with_file_len(file.len);
+        let mut reader = Reader::for_stream(offset).with_file_len(file.len);
         while let read @ 1.. = source.fill(reader.room()).ok()? {
             reader.mark_filled(read);
             while let Some(item) = reader.next_item().ok()? {

@@ -21,7 +21,7 @@ use dovetail_config::Config;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile};
+use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile, shell_word};
 use mark::{Header, Lead, Stamp};
 use std::path::Path;
 
@@ -330,8 +330,4 @@ fn explain_choices(config: &Config, tag: &str) -> String {
             move_aside(&aof)
         )
     }
-}
-
-fn shell_word(path: &Path) -> String {
-    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }

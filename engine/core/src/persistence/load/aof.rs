@@ -5,15 +5,15 @@
 //! loading goes on. That can happen in a valid AOF: a script may have kept earlier changes out of the AOF, or failed
 //! after a change.
 
+use super::aof_tail::{end_aof, refuse_damage};
 use super::snapshot::apply_key_load_delay;
 use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
 use crate::persistence::write_dataset::EMPTIED;
-use crate::replication::record_dropped_tail;
 use crate::server_state::ServerState;
-use dovetail_aof::{AofError, AofItem, Reader, Tail};
+use dovetail_aof::{AofItem, Reader};
 use dovetail_base::ids::LOADER;
 use dovetail_command::error::UNSUPPORTED;
 use dovetail_command::{CmdError, CommandId, opaque};
@@ -22,13 +22,9 @@ use dovetail_dataset::rdb::Source as _;
 use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{AofEnd, StoredFile};
 
 /// Only this many failed commands are logged; further ones are only counted.
 const FAILURES_LOGGED_MAX: u64 = 8;
-
-/// The unit in which disks and file systems lose the end of a file.
-const SECTOR_BYTES: u64 = 512;
 
 /// An AOF that is being loaded.
 pub(super) struct AofPart {
@@ -36,43 +32,54 @@ pub(super) struct AofPart {
     reader: Reader,
     /// The commands of the transaction that has begun and not ended, each with its offset in the file.
     queue: Option<Vec<(CommandId, OwnedArgs, u64)>>,
-    /// Why the reader cannot go on. All commands before the damage have run.
-    damage: Option<AofError>,
+    /// Set if the reader cannot go on. All commands before the damage have run.
+    is_damaged: bool,
 }
 
 impl AofPart {
-    /// A loader for the commands of `file` from `offset` on: 0, or the end of the snapshot at its
+    /// A loader for the commands of the current file from `offset` on: 0, or the end of the snapshot at its
     /// beginning. `rest` holds the bytes after that snapshot that were already read from `source`.
     pub(super) fn new(
         server: &ServerState,
-        file: &StoredFile,
+        loading: &Loading,
         source: FileSource,
         offset: u64,
-        mut rest: &[u8],
+        rest: &[u8],
     ) -> Self {
-        let reader = Reader::new(offset).with_arg_limit(server.config.limits.proto_max_bulk_len);
-        let mut reader = reader.with_file_len(file.len);
-        while !rest.is_empty() {
-            let room = reader.room();
-            let len = room.len().min(rest.len());
-            debug_assert!(len > 0, "the reader has no room: this loop would not end");
-            let (chunk, later) = rest.split_at(len);
-            room[..len].copy_from_slice(chunk);
-            reader.mark_filled(len);
-            rest = later;
-        }
+        let mut reader = Reader::new(offset)
+            .with_arg_limit(server.config.limits.proto_max_bulk_len)
+            .with_file_len(loading.file().len)
+            .with_last_file(loading.is_at_last_file());
+        reader.push(rest);
 
         Self {
             source,
             reader,
             queue: None,
-            damage: None,
+            is_damaged: false,
         }
     }
 
     /// The offset in the file up to which the AOF has been parsed.
     pub(super) fn offset(&self) -> u64 {
         self.reader.offset()
+    }
+
+    /// Reads on to the end of the current batch. Returns whether damage in it can be the reason why the last command has failed.
+    fn is_batch_damaged(&mut self) -> bool {
+        let failed_end = self.offset();
+        loop {
+            match self.reader.next_item() {
+                Ok(Some(AofItem::Verified(_))) => return false,
+                Ok(Some(_)) => {}
+                Ok(None) => match self.source.fill(self.reader.room()) {
+                    Ok(read @ 1..) => self.reader.mark_filled(read),
+                    _ => break,
+                },
+                Err(_) => break,
+            }
+        }
+        self.reader.intact_len() < failed_end
     }
 }
 
@@ -91,9 +98,15 @@ pub(super) fn load_commands(
 
     loop {
         let commands = loading.commands;
-        replay_some(&mut dispatcher, &name, loading, part, until)?;
+        if let Err(why) = replay_some(&mut dispatcher, &name, loading, part, until) {
+            drop(dispatcher);
+            return Err(match (part.is_batch_damaged(), part.reader.end()) {
+                (true, Err(error)) => refuse_damage(server, loading.file(), &error, ""),
+                _ => why,
+            });
+        }
         apply_key_load_delay(dispatcher.ctx.host, delay_us, loading.commands - commands);
-        if part.damage.is_some() {
+        if part.is_damaged {
             break;
         }
         // `ahead` stops when the next command needs a cold value that is still being read.
@@ -110,115 +123,8 @@ pub(super) fn load_commands(
     }
 
     drop(dispatcher);
-    end_aof(server, loading, part)?;
+    end_aof(server, loading, &part.reader)?;
     Ok(true)
-}
-
-/// Finishes loading an AOF file. If its end is incomplete, truncates the file if that is allowed, and fails
-/// otherwise.
-fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) -> LoadResult<()> {
-    let file = loading.file().clone();
-    let is_last = loading.index + 1 == loading.parts.len();
-    if let Some(error) = part.damage {
-        return drop_damaged_tail(server, loading, part, &error);
-    }
-    let tail = match part.reader.end() {
-        Ok(tail) => tail,
-        Err(error) => return drop_damaged_tail(server, loading, part, &error),
-    };
-    // A crash ends a file inside a record or after a disk sector. Any other end can be that of a record which was added by hand.
-    if tail.cut().is_some() || part.offset().is_multiple_of(SECTOR_BYTES) {
-        loading.stream.note_torn_end();
-    }
-    let Some(cut) = tail.cut() else {
-        loading.end = aof_end(part.offset(), &part.reader);
-        return Ok(());
-    };
-
-    let what = match tail {
-        Tail::Transaction { .. } => "ends inside a transaction",
-        Tail::Zeros { .. } => "ends with zeros",
-        _ => "ends inside a command",
-    };
-    let name = &file.name;
-    if !is_last {
-        return Err(format!(
-            "Unexpected end of file reading the append only file {name}: it {what} at byte {cut}, \
-                 but it is not the last file of the log. Make a backup before you change anything"
-        ));
-    }
-    if !server.config.persistence.aof_load_truncated {
-        return Err(format!(
-            "Unexpected end of file reading the append only file {name}: it {what}; all data \
-                 before byte {cut} is intact. You can: 1) Make a backup of your AOF file, then use \
-                 dovetail-check --fix {}. 2) Alternatively you can set the 'aof-load-truncated' \
-                 configuration option to yes and restart the server",
-            file.path.display()
-        ));
-    }
-
-    let lost = file.len.saturating_sub(cut);
-    let line = format!(
-        "!!! Warning: short read while loading the AOF file {name}!!! It {what}: truncating it at \
-             byte {cut}, which drops {lost} bytes"
-    );
-    server.host.log(log_event::AOF_TRUNCATED, &line);
-    let done = server.persistence.cut(&file, cut, &server.config);
-    done.map_err(|error| error.to_string())?;
-    let line = "AOF loaded anyway because aof-load-truncated is enabled";
-    server.host.log(log_event::AOF_TRUNCATED, line);
-    loading.parts[loading.index].len = cut;
-    loading.end = aof_end(cut, &part.reader);
-    Ok(())
-}
-
-/// Truncates the last file of the AOF before a damaged record, if `aof-load-corrupt-tail-max-size` allows that, and fails otherwise.
-fn drop_damaged_tail(
-    server: &mut ServerState,
-    loading: &mut Loading,
-    part: &AofPart,
-    error: &AofError,
-) -> LoadResult<()> {
-    let file = loading.file().clone();
-    let name = &file.name;
-    let refusal = bad_format_error(&file, error);
-    let lost_max = server.config.persistence.aof_load_corrupt_tail_max_size;
-
-    let cut = part.reader.cut_at();
-    let lost = file.len.saturating_sub(cut);
-    let obstacle = if loading.index + 1 < loading.parts.len() {
-        Some("this is not the last file".to_owned())
-    } else if !matches!(error, AofError::Format { .. }) {
-        Some("the commands that fail their checksum have run already".to_owned())
-    } else if server.replication.is_linearizable() {
-        Some("this replication-mode may not lose acknowledged writes".to_owned())
-    } else {
-        None
-    };
-    if let Some(obstacle) = obstacle {
-        return Err(format!(
-            "{refusal}. aof-load-corrupt-tail-max-size does not apply, because {obstacle}"
-        ));
-    }
-    if lost_max == 0 || lost > lost_max {
-        return Err(format!(
-            "{refusal}. To start without the writes from byte {cut} on, set aof-load-corrupt-tail-max-size to {lost}"
-        ));
-    }
-
-    record_dropped_tail(server).map_err(|error| error.to_string())?;
-    let done = server.persistence.cut(&file, cut, &server.config);
-    done.map_err(|error| error.to_string())?;
-    let line = format!(
-        "!!! Warning: corrupt AOF file tail in {name}!!! {error}. It was truncated at byte {cut}, which drops {lost} bytes. \
-         AOF loaded anyway because aof-load-corrupt-tail-max-size is {lost_max}"
-    );
-    server.host.log(log_event::AOF_TRUNCATED, &line);
-    loading.has_dropped_tail = true;
-    loading.stream.note_torn_end();
-    loading.parts[loading.index].len = cut;
-    loading.end = aof_end(cut, &part.reader);
-    Ok(())
 }
 
 /// Runs the commands that were read, up to offset `until`.
@@ -240,8 +146,8 @@ fn replay_some(
         let item = match part.reader.next_item() {
             Ok(Some(item)) => item,
             Ok(None) => return Ok(()),
-            Err(error) => {
-                part.damage = Some(error);
+            Err(_) => {
+                part.is_damaged = true;
                 return Ok(());
             }
         };
@@ -397,24 +303,6 @@ fn report_failure(
     }
     ctx.host.log(log_event::LOAD_COMMAND_FAILED, &line);
     Ok(())
-}
-
-fn aof_end(len: u64, reader: &Reader) -> AofEnd {
-    let (checksum, ends_with_checksum) = reader.checksum_writer().state();
-    AofEnd {
-        len,
-        checksum,
-        ends_with_checksum,
-    }
-}
-
-fn bad_format_error(file: &StoredFile, error: &AofError) -> String {
-    format!(
-        "Bad file format reading the append only file {}: {error}; make a backup of your AOF file, \
-         then use dovetail-check {}",
-        file.name,
-        file.path.display()
-    )
 }
 
 fn unknown_command(arg: &[u8], name: &str, at: u64) -> String {

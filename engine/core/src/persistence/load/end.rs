@@ -65,6 +65,9 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         fail_loading(&mut server.shutdown, &error.to_string());
         return None;
     }
+    server
+        .persistence
+        .check_aof_lock(&mut *server.host, &server.config);
     adopt_copies(server);
     if let Some(note) = loading.stream.closing_note()
         && server.persistence.keeps_aof()

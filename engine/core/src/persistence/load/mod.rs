@@ -6,6 +6,7 @@
 //! Invariant: a dataset that cannot be loaded completely is not served: the engine ends with the reason.
 
 mod aof;
+mod aof_tail;
 pub(crate) mod end;
 mod opaque;
 pub(super) mod reload;
@@ -184,6 +185,11 @@ impl Loading {
     /// The file that is being loaded.
     fn file(&self) -> &StoredFile {
         &self.parts[self.index]
+    }
+
+    /// Whether no file follows the one that is being loaded.
+    const fn is_at_last_file(&self) -> bool {
+        self.index + 1 == self.parts.len()
     }
 
     /// Whether the data come from this server's own files, and not from its primary.
@@ -580,7 +586,7 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
     // Without tiering, the reader of snapshots refuses a checkpoint, and says why.
     let is_checkpoint = format == BaseFormat::Checkpoint && server.keyspace.tier().is_some();
     loading.reading = Some(if format == BaseFormat::Commands {
-        OpenPart::Log(Box::new(AofPart::new(server, part, source, 0, &[])))
+        OpenPart::Log(Box::new(AofPart::new(server, loading, source, 0, &[])))
     } else if is_checkpoint {
         loading.checkpoint = CheckpointLoad::begin(&server.keyspace);
         OpenPart::Snapshot(SnapshotPart::of_checkpoint(source, server))

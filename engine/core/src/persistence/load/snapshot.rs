@@ -364,7 +364,7 @@ pub(super) fn end_snapshot(
             let line = "Reading the remaining AOF tail...";
             server.host.log(log_event::LOAD_PROGRESS, line);
             let (source, rest) = reader.into_rest();
-            let tail = AofPart::new(server, file, source, offset, &rest);
+            let tail = AofPart::new(server, loading, source, offset, &rest);
             Some(OpenPart::Log(Box::new(tail)))
         }
         _ => None,

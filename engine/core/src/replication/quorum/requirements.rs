@@ -40,7 +40,6 @@ pub(crate) fn check_requirements(config: &Config) -> Result<(), Unsupported> {
 
 /// Turns on the checksums of the AOF. `had_checksums` says that they were required already when the loaded data were written.
 pub(super) fn turn_on(server: &mut ServerState, had_checksums: bool) {
-    // They are off by default, so that is no mistake of the operator.
     if !server.config.persistence.aof_checksum {
         server.config.persistence.aof_checksum = true;
         server.config.set_derived("aof-checksum", true);

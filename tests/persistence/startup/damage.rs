@@ -1,0 +1,208 @@
+//! Damage to an AOF that the server has written with its defaults: the start destroys nothing, and loads no wrong value.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use dovetail_base::rng::Rng;
+use dovetail_tests::durable::{
+    Start, aof_folder, contents, copy_with, ensure_same, last_increment, records, refused, seed,
+    start_in, start_in_dir, stop, with_plain_files,
+};
+use dovetail_tests::process::TempDir;
+use dovetail_tests::setup::by_depth;
+use dovetail_tests::{Launch, Setup, one_poller};
+
+use super::{BASE, Folder, INCR, LONE, PAIR, loads, logging, refuses, run_advice, two};
+
+const ORDERS: usize = 20;
+
+/// The folder of a stopped server that has stored the key `before`, a picture, and then the orders.
+fn with_orders(launch: &Launch, picture: &str) -> Result<TempDir> {
+    let server = launch.start()?;
+    let mut client = server.client()?;
+    client.expect("SET before 1", "+OK\r\n")?;
+    client.call(&["SET", "picture", picture])?;
+    for number in 0..ORDERS {
+        client.expect(&format!("SET order:{number} pending"), "+OK\r\n")?;
+    }
+    stop(server)
+}
+
+/// Changes the last file. `change` gets its bytes, and the position of `marker` in them.
+fn edit(dir: &TempDir, marker: &[u8], change: impl FnOnce(&mut Vec<u8>, usize)) -> Result<()> {
+    let path = last_increment(dir.path())?;
+    let mut bytes = fs::read(&path)?;
+    let at = bytes.windows(marker.len()).position(|it| it == marker);
+    change(&mut bytes, at.context("the marker")?);
+    Ok(fs::write(path, bytes)?)
+}
+
+fn cut_off(dir: &Path, name: &str, number: u32) -> PathBuf {
+    aof_folder(dir).join(format!("{name}.cut-{number}"))
+}
+
+fn kept_orders(dir: &Path) -> Result<usize> {
+    let kept = fs::read(cut_off(dir, INCR, 1))?;
+    Ok(kept.windows(6).filter(|it| it == b"order:").count())
+}
+
+fn damage_before_intact_writes_is_refused_and_the_printed_command_keeps_them(
+    setup: &Setup,
+) -> Result<()> {
+    // A length, also without checksums, a count, a value, and the name of a command.
+    for (checksums, marker, byte) in [
+        ("yes", "$100000", b'9'),
+        ("no", "$100000", b'9'),
+        ("yes", "*3\r\n$3\r\nSET\r\n$7\r\npicture", b'2'),
+        ("yes", "xx", b'y'),
+        ("yes", "SET\r\n$7\r\npicture", b'G'),
+    ] {
+        let launch = logging(setup).option("aof-checksum", checksums);
+        let dir = with_orders(&launch, &"x".repeat(100_000))?;
+        edit(&dir, marker.as_bytes(), |bytes, at| bytes[at + 1] = byte)?;
+        let odd = dir.path().join("Ann's data");
+        fs::create_dir(&odd)?;
+        fs::rename(aof_folder(dir.path()), aof_folder(&odd))?;
+
+        let launch = launch.option("dir", &odd.to_string_lossy());
+        let damaged = fs::read(last_increment(&odd)?)?;
+        let refusal = refused(&launch, dir).context(marker)?;
+        ensure!(fs::read(last_increment(&odd)?)? == damaged, "{marker}");
+
+        run_advice(&refusal.log).context(marker)?;
+        ensure!(kept_orders(&odd)? == ORDERS, "{marker}");
+        let server = start_in_dir(&launch, refusal.dir)?;
+        server
+            .client()?
+            .expect("KEYS *", "*1\r\n$6\r\nbefore\r\n")?;
+    }
+    Ok(())
+}
+
+fn the_printed_command_keeps_the_files_after_a_damaged_one(setup: &Setup) -> Result<()> {
+    let later = records(&["SET c 3"]);
+    let damaged = [two(), b"garbage".to_vec()].concat();
+    let folder = Folder::new(PAIR)
+        .file(BASE, damaged)
+        .file(INCR, later.clone());
+    let refusal = refused(&logging(setup), folder.make()?)?;
+
+    run_advice(&refusal.log)?;
+    let (dir, _) = loads(&logging(setup), refusal.dir, &[("a", "1"), ("b", "2")])?;
+    ensure!(fs::read(cut_off(dir.path(), BASE, 1))? == b"garbage");
+    ensure!(fs::read(cut_off(dir.path(), INCR, 1))? == later);
+    Ok(())
+}
+
+fn a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced(setup: &Setup) -> Result<()> {
+    let with_hole = |fsync| -> Result<TempDir> {
+        let launch = logging(setup).option("appendfsync", fsync);
+        let dir = with_orders(&launch, &"x".repeat(5000))?;
+        edit(&dir, b"xx", |bytes, _| bytes[1024..1536].fill(0))?;
+        Ok(dir)
+    };
+    refuses(
+        &logging(setup),
+        with_hole("always")?,
+        &["their checksum is wrong"],
+    )?;
+
+    let (dir, log) = loads(&logging(setup), with_hole("no")?, &[("before", "1")])?;
+    ensure!(
+        kept_orders(dir.path())? == ORDERS && log.contains(".cut-1"),
+        "{log}"
+    );
+    Ok(())
+}
+
+fn each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof(setup: &Setup) -> Result<()> {
+    let launch = with_plain_files(logging(setup));
+    let mut dir = Folder::new(LONE).file(INCR, two()).make()?;
+    let path = aof_folder(dir.path()).join(INCR);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+
+    let commands = String::from_utf8(records(&["SET a 9"; 20]))?;
+    let value_of_commands = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$541\r\n{}", &commands[..100]);
+    for (number, end) in (1..).zip([value_of_commands.into_bytes(), vec![0; 5000]]) {
+        fs::write(&path, [two(), end.clone()].concat())?;
+        let log;
+        (dir, log) = loads(&launch, dir, &[("a", "1"), ("b", "2")])?;
+
+        let kept = cut_off(dir.path(), INCR, number);
+        ensure!(
+            fs::read(&kept)? == end && log.contains(&format!("{INCR}.cut-{number}")),
+            "{log}"
+        );
+        ensure!(fs::metadata(kept)?.permissions().mode() & 0o077 == 0);
+    }
+    Ok(())
+}
+
+fn a_final_flushall_can_be_removed_by_hand(setup: &Setup) -> Result<()> {
+    let flush = records(&["FLUSHALL"]);
+    for keeps_checksum_line in [true, false] {
+        let server = logging(setup).start()?;
+        let mut client = server.client()?;
+        client.pipeline(&[vec!["SET", "a", "1"], vec!["FLUSHALL"]])?;
+        let dir = stop(server)?;
+        edit(&dir, &flush, |bytes, at| {
+            let end = if keeps_checksum_line {
+                at + flush.len()
+            } else {
+                bytes.len()
+            };
+            bytes.drain(at..end);
+        })?;
+        loads(&logging(setup), dir, &[("a", "1")])?;
+    }
+    Ok(())
+}
+
+fn a_flipped_type_in_the_manifest_deletes_no_file(setup: &Setup) -> Result<()> {
+    let folder = Folder::new(&PAIR.replace("type i", "type h"));
+    let dir = folder.file(BASE, "").file(INCR, two()).make()?;
+    refuses(&logging(setup), dir, &["change its type from h to i"]).map(drop)
+}
+
+/// `dovetail-aof` tries many more bits, without a server.
+fn no_flipped_bit_in_any_file_loses_or_changes_a_write_without_a_refusal(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = logging(setup);
+    let server = start_in_dir(&launch, with_orders(&launch, &"\0".repeat(600))?)?;
+    let expected = contents(&mut server.client()?)?;
+    let dir = stop(server)?;
+
+    let seed = seed()?;
+    let mut rng = Rng::new(seed);
+    for name in [INCR, super::SNAPSHOT, "appendonly.aof.manifest"] {
+        let name = format!("appendonlydir/{name}");
+        let whole = fs::read(dir.path().join(&name))?;
+        for _ in 0..by_depth(2, 40) {
+            let (at, bit) = (
+                usize::try_from(rng.below(whole.len() as u64))?,
+                rng.below(8),
+            );
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1 << bit;
+            let verdict = match start_in(&launch, copy_with(dir.path(), &name, &bytes)?)? {
+                Start::Up(server) => ensure_same(&expected, &contents(&mut server.client()?)?),
+                Start::Refused(refusal) => refusal.ensure_clean_exit(),
+            };
+            verdict.with_context(|| format!("seed {seed}: bit {bit} of byte {at} of {name}"))?;
+        }
+    }
+    Ok(())
+}
+
+one_poller!(
+    damage_before_intact_writes_is_refused_and_the_printed_command_keeps_them,
+    the_printed_command_keeps_the_files_after_a_damaged_one,
+    a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced,
+    each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof,
+    a_final_flushall_can_be_removed_by_hand,
+    a_flipped_type_in_the_manifest_deletes_no_file,
+    no_flipped_bit_in_any_file_loses_or_changes_a_write_without_a_refusal,
+);

@@ -1,0 +1,87 @@
+//! Two servers in one folder: only one of them has an AOF at a time.
+
+use anyhow::{Result, ensure};
+use dovetail_tests::durable::{await_child, await_no_child, refused, send_signal, stop};
+use dovetail_tests::process::{TempDir, free_port};
+use dovetail_tests::{Launch, Server, Setup, one_poller};
+
+use super::logging;
+
+const OK: &str = "+OK\r\n";
+const IN_USE: &str = "in use by another server";
+const WAITING: &str = "Waiting up to 30 seconds";
+
+fn beside(first: &Server, launch: Launch) -> Launch {
+    launch.option("dir", &first.dir().to_string_lossy())
+}
+
+fn a_second_server_waits_for_the_first_and_gets_all_its_writes(setup: &Setup) -> Result<()> {
+    let first = logging(setup).start()?;
+    let launch = beside(&first, logging(setup));
+    let mut second = launch.spawn_in(TempDir::new()?, free_port()?)?;
+    second.wait_log(WAITING)?;
+
+    first.client()?.expect("SET late 1", OK)?;
+    let _dir = stop(first)?;
+    second.wait_ready()?;
+    second.client()?.expect("GET late", "$1\r\n1\r\n")
+}
+
+fn a_second_server_refuses_when_its_time_is_over_or_a_signal_arrives(setup: &Setup) -> Result<()> {
+    let first = logging(setup).start()?;
+    let launch = beside(&first, logging(setup));
+    let refusal = refused(
+        &launch.clone().option("aof-lock-wait", "1"),
+        TempDir::new()?,
+    )?;
+    ensure!(refusal.log.contains(IN_USE), "{}", refusal.log);
+
+    let mut second = launch
+        .option("aof-lock-wait", "3000000")
+        .spawn_in(TempDir::new()?, free_port()?)?;
+    second.wait_log("Waiting up to")?;
+    ensure!(send_signal(second.pid(), "TERM")?);
+    ensure!(second.wait_exit()? != 0, "{}", second.log());
+    Ok(())
+}
+
+fn servers_with_different_file_names_share_a_folder(setup: &Setup) -> Result<()> {
+    let first = logging(setup).start()?;
+    let launch = beside(&first, logging(setup)).option("aof-lock-wait", "0");
+    let second = launch.option("appendfilename", "other.aof").start()?;
+    second.client()?.expect("SET a 1", OK)
+}
+
+fn config_set_takes_and_releases_the_lock(setup: &Setup) -> Result<()> {
+    let first = logging(setup).start()?;
+    let second = beside(&first, setup.launch()).start()?;
+    let reply = second.client()?.say("CONFIG SET appendonly yes")?.text();
+    ensure!(reply.contains(IN_USE), "{reply}");
+
+    first.client()?.expect("CONFIG SET appendonly no", OK)?;
+    second.client()?.expect("CONFIG SET appendonly yes", OK)?;
+    await_no_child(&mut second.client()?)?;
+    let reply = first.client()?.say("CONFIG SET appendonly yes")?.text();
+    ensure!(reply.contains(IN_USE), "{reply}");
+    Ok(())
+}
+
+fn the_child_of_a_killed_server_does_not_hold_the_lock(setup: &Setup) -> Result<()> {
+    let forking = logging(setup).option("snapshot-method", "fork");
+    let first = forking.option("rdb-key-save-delay", "100000000").start()?;
+    first.client()?.expect("SET a 1", OK)?;
+    first.client()?.say("BGSAVE")?;
+    let _child = await_child(&first)?;
+
+    ensure!(send_signal(first.pid(), "KILL")?);
+    let second = beside(&first, logging(setup)).start()?;
+    second.client()?.expect("GET a", "$1\r\n1\r\n")
+}
+
+one_poller!(
+    a_second_server_waits_for_the_first_and_gets_all_its_writes,
+    a_second_server_refuses_when_its_time_is_over_or_a_signal_arrives,
+    servers_with_different_file_names_share_a_folder,
+    config_set_takes_and_releases_the_lock,
+    the_child_of_a_killed_server_does_not_hold_the_lock,
+);
