@@ -8,7 +8,7 @@ use crate::invocation::Sources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Context as _, Result, anyhow};
 use dovetail_acl::Catalog;
-use dovetail_backends::sys::file::{is_device_or_pipe, write_to_device};
+use dovetail_backends::sys::file::{create_replacement, is_device_or_pipe, write_to_device};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
@@ -19,7 +19,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 
 /// A loaded configuration, and the path of the file that it came from.
@@ -123,6 +123,9 @@ pub(crate) fn load_into(
     config
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
+    for (name, value) in &sources.secrets {
+        config.note_from_environment(name, value.clone());
+    }
 
     // The test that starts a server may have deleted its working directory. The server gets a folder of its own anyway.
     if sources.is_test_server && working_directory().is_err() {
@@ -306,18 +309,13 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?,
     };
-    let mode = fs::metadata(path).map_or(0o644, |about| about.permissions().mode());
 
     // If the path is a symbolic link, replace its target, not the link.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = temporary_name(&path);
     let new = edit(&old);
-    // The text may have passwords, so nobody else may open the file before it has its final permissions.
-    let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let replaced = options
-        .open(&temporary)
-        .and_then(|mut file| replace(&mut file, &temporary, &path, &new, mode));
+    let replaced = create_replacement(&temporary, &path)
+        .and_then(|mut file| replace(&mut file, &temporary, &path, &new));
     let Err(error) = replaced else {
         return Ok(());
     };
@@ -370,10 +368,8 @@ pub(crate) fn replace(
     temporary: &Path,
     path: &Path,
     text: &[u8],
-    mode: u32,
 ) -> io::Result<()> {
     file.write_all(text)?;
-    file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
     // The new name survives a power loss only after the directory is synced.
@@ -393,6 +389,7 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
     use tempfile::TempDir;
 
     fn write_in(folder: &TempDir, name: &str, text: &str) -> PathBuf {

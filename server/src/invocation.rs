@@ -2,6 +2,7 @@
 //! options, `--version` and `--help`.
 
 use anyhow::{Result, bail};
+use dovetail_config::Secret;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
@@ -40,6 +41,8 @@ pub(crate) struct Sources {
     pub(crate) reads_stdin: bool,
     /// The arguments `--directive value...`, unparsed.
     pub(crate) options: Vec<Vec<u8>>,
+    /// The directives among the options that stand for environment variables, with their values.
+    pub(crate) secrets: Vec<(&'static str, Secret)>,
 }
 
 /// Parses the arguments; the first one is the name of the program.

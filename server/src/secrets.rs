@@ -38,7 +38,9 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
                 continue;
             }
             options.push(format!("--{}", row.name).into_bytes());
-            options.push(value.into_vec());
+            let value = value.into_vec();
+            options.push(value.clone());
+            sources.secrets.push((row.name, value.into()));
         }
     }
     options.append(&mut sources.options);

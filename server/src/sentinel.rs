@@ -46,7 +46,9 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
     let mut config = Config::default();
     backends.register(&mut config)?;
     config.network.port = DEFAULT_PORT;
+    // Clients and other sentinels connect from anywhere. Until the operator sets the directive, they cannot reconfigure it.
     config.network.protected_mode = false;
+    config.set_derived("protected-mode", !container::is_inside());
 
     let mut all_lines = Vec::new();
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);

@@ -1,10 +1,12 @@
-//! After `BGREWRITEAOF`, no file has a deleted value: neither the cold store, nor a dictionary, nor a later hot backup.
+//! After `BGREWRITEAOF`, no file has a deleted value: neither the cold store, a dictionary, the backlog on disk, nor a later
+//! hot backup.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_field, field};
+use dovetail_tests::durable::{await_field, await_no_child, field};
+use dovetail_tests::replicas::{await_same_offset, quick_replication, replicate_from};
 use dovetail_tests::{Client, Launch, Setup, one_poller, until};
 
 use crate::checkpoints::checkpoint;
@@ -16,7 +18,9 @@ one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_sorted_set_keeps_no_part_of_a_removed_member,
     a_stream_keeps_no_field_name_of_a_removed_entry,
-    an_erasure_is_incomplete_while_the_backlog_on_disk_has_the_value,
+    an_erasure_waits_for_a_replica_in_its_resync,
+    a_primary_and_its_replica_erase_their_backlogs,
+    the_log_names_the_copies_that_an_erasure_spares,
 }
 
 const OK: &str = "+OK\r\n";
@@ -135,23 +139,89 @@ fn a_stream_keeps_no_field_name_of_a_removed_entry(setup: &Setup) -> Result<()> 
     Ok(())
 }
 
-fn an_erasure_is_incomplete_while_the_backlog_on_disk_has_the_value(setup: &Setup) -> Result<()> {
-    let server = with_checkpoints(setup).start()?;
-    let mut replica = server.client()?;
-    replica.send(&["PSYNC", "?", "-1"])?;
+fn an_erasure_waits_for_a_replica_in_its_resync(setup: &Setup) -> Result<()> {
+    let with_aof = setup.launch().option("appendonly", "yes");
+    for launch in [with_aof, with_checkpoints(setup)] {
+        let server = quick_replication(launch).start()?;
+        let mut replica = server.client()?;
+        replica.expect("REPLCONF capa eof", OK)?;
+        replica.send(&["PSYNC", "?", "-1"])?;
+        let mut client = server.client()?;
+        await_field(&mut client, "repl_backlog_active", "1")?;
+        client.expect("SET key <the-secret>", OK)?;
+        client.say("DEL key")?;
+
+        ensure!(try_to_erase(&mut client)? == "waiting");
+        ensure!(has_text(server.dir(), "<the-secret>")?);
+
+        drop(replica);
+        until("the erasure ends", || {
+            let status = field(&mut client, "aof_last_erasure_status")?;
+            Ok((status != "waiting").then_some(()))
+        })?;
+        ensure!(!has_text(server.dir(), "<the-secret>")?);
+    }
+    Ok(())
+}
+
+fn a_primary_and_its_replica_erase_their_backlogs(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("appendonly", "yes");
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    replicate_from(&replica, primary.port())?;
+    await_same_offset(&[&primary, &replica])?;
+    await_no_child(&mut replica.client()?)?;
+
+    // The second round also shows that rewrites fill the backlog again.
+    for deletion in ["DEL key", "FLUSHALL"] {
+        let mut writer = primary.client()?;
+        writer.expect("SET key <the-secret>", OK)?;
+        writer.say(deletion)?;
+        writer.expect("WAIT 1 0", ":1\r\n")?;
+
+        for server in [&primary, &replica] {
+            let mut client = server.client()?;
+            client.say("BGREWRITEAOF FAST")?;
+            await_no_child(&mut client)?;
+            ensure!(has_text(server.dir(), "<the-secret>")?, "{deletion}");
+
+            try_to_erase(&mut client)?;
+            client.expect("SAVE", OK)?;
+            ensure!(!has_text(server.dir(), "<the-secret>")?, "{deletion}");
+        }
+    }
+    ensure!(field(&mut primary.client()?, "sync_full")? == "1");
+    Ok(())
+}
+
+fn the_log_names_the_copies_that_an_erasure_spares(setup: &Setup) -> Result<()> {
+    const COPIES: [(&str, &str); 5] = [
+        ("set-aside/dump-1-1-keys", "/dump.rdb"),
+        ("dump.rdb.ignored-1", ""),
+        ("appendonlydir/appendonly.aof.1.incr.aof.cut-1", ""),
+        ("appendonlydir.ignored-1", "/appendonly.aof.1.incr.aof"),
+        ("backups", "/monday/appendonlydir/appendonly.aof.1.incr.aof"),
+    ];
+    let mut server = setup.launch().option("appendonly", "yes").start()?;
     let mut client = server.client()?;
-    await_field(&mut client, "repl_backlog_active", "1")?;
-    client.expect("SET key <the-secret>", OK)?;
-    client.say("DEL key")?;
+    try_to_erase(&mut client)?;
+    server.wait_log("Background AOF rewrite finished successfully")?;
+    ensure!(!server.log().contains("Deleted values"), "{}", server.log());
 
-    ensure!(try_to_erase(&mut client)? == "incomplete");
-    ensure!(has_text(server.dir(), "<the-secret>")?);
+    let dir = server.dir().canonicalize()?;
+    let files = COPIES.map(|(copy, file)| dir.join(format!("{copy}{file}")));
+    for file in &files {
+        fs::create_dir_all(file.with_file_name(""))?;
+        fs::write(file, "<the-secret>")?;
+    }
+    fs::write(dir.join("set-aside/dump-1-1-keys.txt"), "why")?;
 
-    client.expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
-    erase(&mut client)?;
-    until("no file has the value", || {
-        Ok((!has_text(server.dir(), "<the-secret>")?).then_some(()))
-    })
+    try_to_erase(&mut client)?;
+    for (copy, _) in COPIES {
+        let path = dir.join(copy);
+        server.wait_log(&format!("Deleted values may remain in {},", path.display()))?;
+    }
+    ensure!(files.iter().all(|file| file.exists()));
+    Ok(())
 }
 
 fn deleted_values_are_in_no_dictionary(setup: &Setup) -> Result<()> {

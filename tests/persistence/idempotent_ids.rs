@@ -6,10 +6,13 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::send_entries;
 use dovetail_tests::durable::{await_no_child, start_in_dir, stop};
 use dovetail_tests::oracle::NewerServer;
+use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::{self, ShortError};
-use dovetail_tests::{Launch, Setup, one_poller};
+use dovetail_tests::{Launch, Server, Setup, one_poller};
 
 one_poller! {
+    a_snapshot_keeps_the_format_in_which_its_ids_have_come,
+    the_log_says_that_redis_would_skip_the_ids,
     a_retry_after_a_restart_gets_the_id_of_the_first_entry,
     #[ignore = "needs Redis 7.0"]
     a_snapshot_with_idempotent_ids_is_a_file_for_redis_7,
@@ -60,6 +63,44 @@ fn a_retry_after_a_restart_gets_the_id_of_the_first_entry(setup: &Setup) -> Resu
     retry(&newest, &newest, STORAGES[0], 0)
 }
 
+/// Saves the data of `server`, and returns the first bytes of the file.
+fn saved_magic(server: &Server) -> Result<String> {
+    server.client()?.expect("SAVE", "+OK\r\n")?;
+    let file = fs::read(server.dir().join("dump.rdb"))?;
+    Ok(String::from_utf8_lossy(&file[..9]).into_owned())
+}
+
+fn a_snapshot_keeps_the_format_in_which_its_ids_have_come(setup: &Setup) -> Result<()> {
+    let ours = setup.launch().option("stream-idmp-duration", "86400");
+    let origin = ours.clone().option("rdb-format", "redis88").start()?;
+    ensure!(saved_magic(&origin)? == "REDIS0014");
+
+    let server = start_in_dir(&ours, stop(origin)?)?;
+    ensure!(saved_magic(&server)? == "REDIS0010");
+    send_entries(&mut server.client()?)?;
+    ensure!(saved_magic(&server)? == "REDIS0014");
+
+    let server = start_in_dir(&ours, stop(server)?)?;
+    ensure!(saved_magic(&server)? == "REDIS0014");
+    server
+        .client()?
+        .expect("CONFIG SET rdb-format redis7", "+OK\r\n")?;
+    ensure!(saved_magic(&server)? == "REDIS0010");
+    Ok(())
+}
+
+fn the_log_says_that_redis_would_skip_the_ids(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let mut server = launch.option("stream-idmp-duration", "86400").start()?;
+    send_entries(&mut server.client()?)?;
+    ensure!(saved_magic(&server)? == "REDIS0010");
+    server.wait_log("only Dovetail loads the idempotent IDs")?;
+
+    let mut replica = server.client()?;
+    replica.send(&["PSYNC", "?", "-1"])?;
+    server.wait_log("does not get the idempotent IDs")
+}
+
 fn a_snapshot_with_idempotent_ids_is_a_file_for_redis_7(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
@@ -82,6 +123,23 @@ fn with_peers_idempotent_ids_cross_between_dovetail_and_redis_8_8() -> Result<()
                 .with_context(|| format!("from Redis, {storage:?}"))?;
             retry(&ours, &theirs, storage, 0).with_context(|| format!("to Redis, {storage:?}"))?;
         }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_a_swap_back_to_redis_8_8_keeps_idempotent_ids() -> Result<(), ShortError> {
+    setup::run("epoll", |setup| {
+        let theirs = NewerServer::Redis88.launch()?;
+        let theirs = theirs.option("stream-idmp-duration", "86400");
+        let mut server = theirs.start()?;
+        let ids = send_entries(&mut server.client()?)?;
+        for next in [&setup.launch(), &theirs] {
+            server.client()?.expect("SAVE", "+OK\r\n")?;
+            server = start_in_dir(next, stop(server)?)?;
+        }
+        ensure!(send_entries(&mut server.client()?)? == ids);
         Ok(())
     })
 }

@@ -7,6 +7,7 @@ mod backups;
 mod checkpoints;
 mod commands;
 mod compatibility;
+mod consumer_times;
 mod corrupt;
 mod damaged_store;
 mod descriptors;

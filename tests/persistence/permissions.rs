@@ -1,4 +1,4 @@
-//! Temporary files are private, and no copy of a data file is more open than its original.
+//! A replaced file keeps its mode, temporary files are private, and no copy of a data file is more open than its original.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -6,14 +6,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{aof_folder, start_in_dir, stop, write_aof};
-use dovetail_tests::process::TempDir;
+use dovetail_tests::durable::{aof_folder, await_no_child, start_in_dir, stop, write_aof};
+use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::run;
 use dovetail_tests::replicas::{quick_replication, replicate_from};
 use dovetail_tests::setup::checker;
-use dovetail_tests::{Setup, one_poller, until};
+use dovetail_tests::{Server, Setup, one_poller, until};
+
+use crate::checkpoints::{checkpoint, with_checkpoints};
 
 one_poller! {
+    replaced_files_keep_their_modes,
+    the_files_of_a_cluster_node_keep_their_modes,
+    new_cold_files_get_the_mode_of_the_others,
     the_files_of_a_full_resync_are_private_on_both_sides,
     an_ignored_aof_is_kept_as_private_as_it_was,
     the_base_from_a_private_snapshot_is_private,
@@ -68,6 +73,100 @@ fn with_private_aof() -> Result<TempDir> {
     write_aof(dir.path(), &manifest, &[(base, SET), (increment, SET)])?;
     set_mode(&aof_folder(dir.path()), 0o700)?;
     Ok(dir)
+}
+
+/// The files in `folder` whose names begin with one of `prefixes`.
+fn files_in(folder: &Path, prefixes: &[&str]) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for prefix in prefixes {
+        let before = files.len();
+        for entry in fs::read_dir(folder)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            let is_temporary = Path::new(&name).extension() == Some("tmp".as_ref());
+            if name.starts_with(prefix) && !is_temporary {
+                files.push(folder.join(name));
+            }
+        }
+        ensure!(files.len() > before, "no file begins with {prefix}");
+    }
+    Ok(files)
+}
+
+/// Gives the `files` a mode that is stricter than the umask, and then one that is laxer. Each must survive `replace`.
+fn ensure_modes_survive(
+    files: impl Fn() -> Result<Vec<PathBuf>>,
+    mut replace: impl FnMut() -> Result<()>,
+) -> Result<()> {
+    replace()?;
+    for mode in [0o600, 0o660] {
+        files()?.iter().try_for_each(|file| set_mode(file, mode))?;
+        replace()?;
+        files()?
+            .iter()
+            .try_for_each(|file| ensure_mode(file, mode))?;
+    }
+    Ok(())
+}
+
+fn run_all(server: &Server, commands: &[&str]) -> Result<()> {
+    let mut client = server.client()?;
+    for command in commands {
+        let reply = client.say(command)?;
+        ensure!(!reply.is_error(), "{command}: {reply}");
+        await_no_child(&mut client)?;
+    }
+    Ok(())
+}
+
+fn replaced_files_keep_their_modes(setup: &Setup) -> Result<()> {
+    for method in ["fork", "slices"] {
+        let dir = TempDir::new()?;
+        fs::write(dir.path().join("users.acl"), "")?;
+        let launch = setup.launch().config("aclfile users.acl\nappendonly yes\n");
+        let server = start_in_dir(&launch.option("snapshot-method", method), dir)?;
+
+        let files = || {
+            let own = files_in(server.dir(), &["dump.rdb", "server.conf", "users.acl"])?;
+            Ok([own, files_in(&aof_folder(server.dir()), &["appendonly."])?].concat())
+        };
+        let commands = [
+            "SAVE",
+            "BGSAVE",
+            "BGREWRITEAOF",
+            "CONFIG SET appendonly no",
+            "CONFIG SET appendonly yes",
+            "CONFIG REWRITE",
+            "ACL SAVE",
+        ];
+        ensure_modes_survive(files, || run_all(&server, &commands)).context(method)?;
+    }
+    Ok(())
+}
+
+fn the_files_of_a_cluster_node_keep_their_modes(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("cluster-enabled", "yes");
+    let server = launch
+        .option("cluster-port", &free_port()?.to_string())
+        .start()?;
+    let files = || Ok(vec![server.dir().join("nodes.conf")]);
+    ensure_modes_survive(files, || {
+        run_all(&server, &["CLUSTER BUMPEPOCH", "CLUSTER SAVECONFIG"])
+    })
+}
+
+fn new_cold_files_get_the_mode_of_the_others(setup: &Setup) -> Result<()> {
+    let launch = with_checkpoints(setup).option("tiered-min-value-size", "0");
+    let server = launch.option("tiered-spill-all", "yes").start()?;
+    let value = "v".repeat(1000);
+    let files = || files_in(&server.dir().join("tiered"), &["cold-log.0"]);
+
+    // The erasure copies the second value out of the file that has the first.
+    let (set_first, set_second) = (format!("SET a {value}"), format!("SET b {value}"));
+    ensure_modes_survive(files, || {
+        run_all(&server, &[&set_first, &set_second])?;
+        checkpoint(&server)?;
+        run_all(&server, &["DEL a", "BGREWRITEAOF"])
+    })
 }
 
 fn the_files_of_a_full_resync_are_private_on_both_sides(setup: &Setup) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Passwords stay out of command lines and logs, and text from others forges no lines.
+//! Passwords stay out of command lines, logs and rewritten files, and text from others forges no lines.
 
 use std::process::Command;
 
@@ -23,6 +23,35 @@ fn the_server_takes_the_password_from_the_environment(setup: &Setup) -> Result<(
         .output()?;
     let why = String::from_utf8_lossy(&checked.stderr);
     ensure!(why.contains("not ready: connecting"), "{checked:?}");
+    Ok(())
+}
+
+fn config_rewrite_skips_values_that_still_come_from_the_environment(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().config("requirepass older\n");
+    let server = launch
+        .env("DOVETAIL_REQUIREPASS", "first-secret")
+        .env("DOVETAIL_MASTERAUTH", "second-secret")
+        .start()?;
+    let mut client = server.client()?;
+    client.expect("AUTH first-secret", "+OK\r\n")?;
+    let mut rewritten_after = |command: &str| -> Result<String> {
+        client.expect(command, "+OK\r\n")?;
+        client.expect("CONFIG REWRITE", "+OK\r\n")?;
+        Ok(std::fs::read_to_string(server.dir().join("server.conf"))?)
+    };
+
+    for command in ["CONFIG SET hz 20", "CONFIG SET masterauth second-secret"] {
+        let file = rewritten_after(command)?;
+        ensure!(!file.contains("-secret"), "{file}");
+        ensure!(file.contains("requirepass older\n"), "{file}");
+        ensure!(
+            !file.contains("masterauth") && !file.contains("user "),
+            "{file}"
+        );
+    }
+
+    let file = rewritten_after("CONFIG SET masterauth newer")?;
+    ensure!(file.contains("masterauth \"newer\"\n"), "{file}");
     Ok(())
 }
 
@@ -76,6 +105,7 @@ fn a_line_break_in_an_address_forges_no_line(setup: &Setup) -> Result<()> {
 
 one_poller!(
     the_server_takes_the_password_from_the_environment,
+    config_rewrite_skips_values_that_still_come_from_the_environment,
     an_empty_variable_does_not_remove_the_password,
     a_password_that_the_primary_repeats_is_not_logged,
     a_line_break_in_an_address_forges_no_line,

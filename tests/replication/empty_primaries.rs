@@ -236,7 +236,7 @@ fn a_current_snapshot_is_linked_and_not_saved_again(setup: &Setup) -> Result<()>
 fn only_the_largest_and_the_newest_copy_stay(setup: &Setup) -> Result<()> {
     let launch = without_disk(setup);
     let mut primary = launch.start()?;
-    let replica = following(&with_aof(setup), &primary).start()?;
+    let mut replica = following(&with_aof(setup), &primary).start()?;
     for keys in [2, 5, 3, 1] {
         for key in 0..keys {
             primary.client()?.expect(&format!("SET {key} v"), OK)?;
@@ -250,6 +250,11 @@ fn only_the_largest_and_the_newest_copy_stay(setup: &Setup) -> Result<()> {
     let has_keys = |path: &Path, end| path.to_string_lossy().ends_with(end);
     let is_right = matches!(&names[..], [largest, newest] if has_keys(largest, "-5-keys") && has_keys(newest, "-1-keys"));
     ensure!(is_right, "{names:?}");
+
+    for keys in [2, 3] {
+        replica.wait_log(&format!("-{keys}-keys, because a replica keeps only"))?;
+    }
+    ensure!(replica.log().matches("Removing the data").count() == 2);
     Ok(())
 }
 

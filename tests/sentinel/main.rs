@@ -12,5 +12,6 @@ mod load;
 mod partition;
 mod replies;
 mod requested_failover;
+mod strangers;
 mod under_load;
 mod users;

@@ -282,6 +282,10 @@ impl<L: Layer> Disk for Layered<L> {
         self.below.make_folder(path)
     }
 
+    fn copy_mode(&mut self, from: &Path, to: &Path) {
+        self.below.copy_mode(from, to);
+    }
+
     fn make_folder_with(&mut self, path: &Path, access: Access<'_>) -> DiskResult<()> {
         self.below.make_folder_with(path, access)
     }
@@ -292,5 +296,9 @@ impl<L: Layer> Disk for Layered<L> {
 
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
         self.below.file_names(path)
+    }
+
+    fn folder_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
+        self.below.folder_names(path)
     }
 }

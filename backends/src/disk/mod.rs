@@ -34,7 +34,7 @@ use dovetail_seam::poller::{SystemError, Wake};
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, FileType};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -179,6 +179,10 @@ impl Disk for SystemDisk {
         let path = path.to_path_buf();
         self.files.insert(id, Arc::new(OpenFile { fd, path }));
         Ok(id)
+    }
+
+    fn copy_mode(&mut self, from: &Path, to: &Path) {
+        disk_call(|| file::copy_mode(from, to));
     }
 
     fn close(&mut self, file: FileId) {
@@ -365,26 +369,34 @@ impl Disk for SystemDisk {
     }
 
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
-        match disk_call(|| names_in(path)) {
-            Ok(names) => Ok(names),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error_at(path, system_error("readdir", &error))),
-        }
+        names_in(path, |kind| !kind.is_dir())
+    }
+
+    fn folder_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
+        names_in(path, |kind| kind.is_dir())
     }
 }
 
-/// The names of the files in a directory. Skips names that are not UTF-8: this server creates none.
-fn names_in(path: &Path) -> std::io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(path)? {
-        let entry = entry?;
-        if !entry.file_type()?.is_dir()
-            && let Ok(name) = entry.file_name().into_string()
-        {
-            names.push(name);
+/// The names of the `wanted` entries of a directory. Skips names that are not UTF-8: this server creates none.
+fn names_in(path: &Path, wanted: fn(FileType) -> bool) -> DiskResult<Vec<String>> {
+    let read = || -> std::io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in std::fs::read_dir(path)? {
+            let entry = entry?;
+            if wanted(entry.file_type()?)
+                && let Ok(name) = entry.file_name().into_string()
+            {
+                names.push(name);
+            }
         }
+        Ok(names)
+    };
+
+    match disk_call(read) {
+        Ok(names) => Ok(names),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error_at(path, system_error("readdir", &error))),
     }
-    Ok(names)
 }
 
 fn sync_now(fd: &File, what: Sync) -> Result<(), SystemError> {

@@ -2,7 +2,9 @@
 
 use dovetail_aof::FileChecksum;
 use dovetail_aof::footer::{self, DataEnd};
-use dovetail_seam::disk::{Access, Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{
+    Access, Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync, create_replacement,
+};
 use dovetail_seam::poller::SystemError;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -251,9 +253,21 @@ impl Files {
     /// Writes and syncs a new file. Its name is durable only after the caller syncs the directory. After a failure the
     /// file is removed.
     pub(super) fn make(&self, path: &Path, bytes: &[u8]) -> DiskResult<()> {
-        let made = self.with(path, Open::Create, |file| {
-            self.write_whole(file, bytes)?;
-            self.sync(file, Sync::All)
+        self.fill(path, self.open(path, Open::Create), bytes)
+    }
+
+    /// Like [`Self::make`], but the file gets the mode of the file `replaced`.
+    pub(super) fn make_like(&self, path: &Path, replaced: &Path, bytes: &[u8]) -> DiskResult<()> {
+        let created = create_replacement(&mut **self.disk(), path, Open::Create, replaced);
+        self.fill(path, created, bytes)
+    }
+
+    fn fill(&self, path: &Path, created: DiskResult<FileId>, bytes: &[u8]) -> DiskResult<()> {
+        let made = created.and_then(|file| {
+            let written = self.write_whole(file, bytes);
+            let synced = written.and_then(|()| self.sync(file, Sync::All));
+            self.close(file);
+            synced
         });
         made.inspect_err(|_| self.discard(path))
     }

@@ -13,7 +13,7 @@ use dovetail_aof::footer::DataEnd;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::backup::LastBackup;
-use dovetail_seam::disk::{Claim, DiskResult};
+use dovetail_seam::disk::{Access, Claim, DiskResult, FileId, Open, create_replacement};
 use dovetail_seam::error::ErrorKind;
 use dovetail_seam::persistence::{
     BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
@@ -119,6 +119,10 @@ impl Folder {
     /// The path of the base file, if the manifest lists one.
     pub(super) fn base_file(&self) -> Option<PathBuf> {
         self.manifest.base.as_ref().map(|base| self.at(&base.name))
+    }
+
+    fn manifest_path(&self) -> PathBuf {
+        self.at(&names::manifest(&self.prefix))
     }
 
     /// The path of the temporary incremental file. No manifest lists it until a new base file is installed.
@@ -246,7 +250,8 @@ impl Folder {
         let text = format!("{} {}\n", backup.unix_secs, backup.bytes);
         // A clone of this directory may share the old file. Only INFO needs the new one, so a failure is no error.
         self.files.discard(&path);
-        drop(self.files.make(&path, text.as_bytes()));
+        let manifest = self.manifest_path();
+        drop(self.files.make_like(&path, &manifest, text.as_bytes()));
     }
 
     /// `None` if the file is unreadable, or a crash has left it incomplete.
@@ -387,14 +392,14 @@ impl Folder {
     /// Replaces the manifest. The files that it lists must be durable already. After an error, the old manifest is still
     /// in place.
     pub(super) fn commit(&mut self, manifest: Manifest) -> DiskResult<Committed> {
-        let path = self.at(&names::manifest(&self.prefix));
+        let path = self.manifest_path();
         let temporary = self.at(&names::manifest_temporary(&self.prefix));
         let text = if manifest.is_empty() {
             EMPTY_MANIFEST.to_vec()
         } else {
             manifest.to_bytes()
         };
-        self.files.make(&temporary, &text)?;
+        self.files.make_like(&temporary, &path, &text)?;
         let renamed = self.files.rename(&temporary, &path);
         renamed.inspect_err(|_| self.files.discard(&temporary))?;
         self.manifest = manifest;
@@ -418,6 +423,26 @@ impl Folder {
         self.skip_used_names(listed, |seq| names::incr(&self.prefix, seq))
     }
 
+    /// Creates an incremental file through the handle `writer`. It gets the mode of the last one that `manifest` lists.
+    pub(super) fn create_increment(
+        &self,
+        writer: &Files,
+        manifest: &Manifest,
+        path: &Path,
+    ) -> DiskResult<FileId> {
+        let disk = &mut **writer.disk();
+        match (manifest.incrs.last(), &manifest.base) {
+            (Some(last), _) => {
+                create_replacement(disk, path, Open::CreateNew, &self.at(&last.name))
+            }
+            // A base may be read-only, so the file gets only its readers.
+            (None, Some(base)) => {
+                disk.open_with(path, Open::CreateNew, Access::Like(&self.at(&base.name)))
+            }
+            (None, None) => disk.open(path, Open::CreateNew),
+        }
+    }
+
     /// Returns the manifest entry for the next base file, with a name that is not in use.
     pub(super) fn next_base(&self, format: Format) -> DiskResult<ManifestEntry> {
         let format = match format {
@@ -429,7 +454,8 @@ impl Folder {
         self.skip_used_names(listed, |seq| names::base(&self.prefix, seq, format))
     }
 
-    /// The file names for writing a new base. These files are in the parent directory.
+    /// The file names for writing a new base. These files are in the parent directory, which may be more open than this
+    /// one, so they are private until they move in.
     pub(super) fn base_save(&self, settings: &Settings) -> Save {
         let dir = &self.dir;
         let folder = &self.name;
@@ -441,7 +467,7 @@ impl Folder {
             temporary: dir.join(names::rewrite_temporary(folder, log, pid)),
             target: dir.join(names::rewrite_done(folder, log, pid)),
             sync_bytes: settings.base_sync_bytes,
-            is_private: false,
+            is_private: true,
         }
     }
 
@@ -481,7 +507,12 @@ impl Folder {
         };
         self.ensure_manifest()?;
         let base = self.next_base(save.format)?;
-        self.files.rename(&save.target, &self.at(&base.name))?;
+        let path = self.at(&base.name);
+        self.files.rename(&save.target, &path)?;
+
+        let replaced = self.base_file().or_else(|| self.last_increment());
+        let model = replaced.unwrap_or_else(|| self.manifest_path());
+        self.files.disk().copy_mode(&model, &path);
         Ok((base, len))
     }
 

@@ -1,18 +1,23 @@
-//! Chooses the permissions of new files, so that a copy lets nobody read what its original does not.
+//! Chooses the permissions of new files, so that a replaced file keeps its mode, and a copy lets nobody read what its original
+//! does not.
 //!
 //! A file is protected by its own mode and by the directories above it. Those that are above its copy too protect both alike.
 //! ACLs are not considered.
 
 use dovetail_seam::disk::Access;
 use rustix::fs::Mode;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
 /// The permission bits of one class of users.
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;
+/// The bits of a mode that are the permissions of all users, of the group, and of other users.
+const ALL_USERS: u32 = 0o777;
+const GROUP: u32 = 0o070;
+const OTHERS: u32 = 0o007;
 /// New files in a directory with this bit get its group.
 const SET_GROUP_ID: u32 = 0o2000;
 
@@ -30,6 +35,7 @@ impl Readers {
         match access {
             Access::Umask => Self::Everyone,
             Access::Private => Self::Owner,
+            Access::Like(original) if is_missing(original) => Self::Everyone,
             Access::Like(original) => of_copy(original, folder_of(path)).unwrap_or(Self::Owner),
         }
     }
@@ -69,6 +75,52 @@ impl Readers {
             _ => Self::Everyone,
         }
     }
+}
+
+/// Creates or empties the file at `path` for writing. It is going to take the place of the file `replaced`, so it gets the mode
+/// and the group of that file, and is at no moment more open.
+///
+/// # Errors
+/// Those of the system.
+pub fn create_replacement(path: &Path, replaced: &Path) -> io::Result<File> {
+    let first_mode = if is_missing(replaced) { 0o644 } else { 0o600 };
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(first_mode)
+        .open(path)?;
+    copy_mode(replaced, path);
+    Ok(file)
+}
+
+/// Gives the file `to` the mode and the group of the regular file `from`, if there is one.
+pub(crate) fn copy_mode(from: &Path, to: &Path) {
+    let (Ok(old), Ok(new)) = (fs::metadata(from), fs::metadata(to)) else {
+        return;
+    };
+    if !old.is_file() || !new.is_file() {
+        return;
+    }
+
+    let has_group = old.gid() == new.gid() || chown(to, None, Some(old.gid())).is_ok();
+    let mode = if has_group {
+        old.mode() & ALL_USERS
+    } else {
+        mode_for_another_group(old.mode())
+    };
+    // Some file systems have no modes, which is no reason to fail a save.
+    let _ignored = fs::set_permissions(to, Permissions::from_mode(mode));
+}
+
+/// The members of another group get only the permissions that they had under `mode`, as other users.
+const fn mode_for_another_group(mode: u32) -> u32 {
+    let of_group = mode & ((mode & OTHERS) << 3);
+    (mode & ALL_USERS & !GROUP) | of_group
+}
+
+fn is_missing(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
 }
 
 /// Whether the group of `file` has the permissions `needed`, and whether other users have them.
@@ -126,7 +178,6 @@ fn folder_of(path: &Path) -> &Path {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
     use std::path::PathBuf;
     use tempfile::TempDir;
 
@@ -160,6 +211,21 @@ mod tests {
             let mode = Readers::of_new(&copy, Access::Like(&original)).file_mode();
             assert_eq!(mode.as_raw_mode(), expected, "{file:o} in {folder:o}");
         }
+    }
+
+    #[test]
+    fn a_replacement_has_the_mode_of_the_old_file_whatever_the_umask() {
+        for mode in [0o400, 0o600, 0o640, 0o660, 0o666] {
+            let (_root, old, new) = tree(0o700, mode, 0o755);
+            let file = create_replacement(&new, &old).unwrap();
+            assert_eq!(file.metadata().unwrap().mode() & ALL_USERS, mode);
+        }
+    }
+
+    #[test]
+    fn a_replacement_with_another_group_admits_nobody_new() {
+        let modes = [0o640, 0o664, 0o666, 0o604].map(mode_for_another_group);
+        assert_eq!(modes, [0o600, 0o644, 0o666, 0o604]);
     }
 
     #[test]

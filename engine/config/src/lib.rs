@@ -149,6 +149,8 @@ pub struct Config {
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
     /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
     included: BTreeMap<&'static str, Secret>,
+    /// The values that environment variables have given to directives. CONFIG REWRITE does not write them.
+    from_environment: BTreeMap<&'static str, Secret>,
     /// The names that the directives which select a backend take.
     backends: backend::Registered,
     /// The facilities that the program around the engine lacks.

@@ -1,11 +1,12 @@
 //! CONFIG REWRITE: updates the text of a configuration file and keeps as much of it as possible.
 //!
-//! Invariant: it adds no line for a value that the server has derived. Such a line would outlive its reason, and Redis might
-//! not start with it.
+//! Invariants:
+//! - It adds no line for a value that the server has derived. Such a line would outlive its reason, and Redis might not start with it.
+//! - It writes no value that comes from the environment, where the operator has put it to keep it out of the file.
 
 use super::directive::{Directive, Visibility};
 use super::setting::{Line, Need};
-use super::{Addresses, Config, MemberList, ReplicaOf, all, find, text};
+use super::{Addresses, Config, MemberList, ReplicaOf, Secret, all, find, text};
 use std::collections::BTreeSet;
 
 /// The comment above the lines that CONFIG REWRITE appends.
@@ -84,6 +85,29 @@ impl Config {
         }
     }
 
+    /// Whether the server has chosen the present value of the directive `name`.
+    #[must_use]
+    pub fn is_derived(&self, name: &str) -> bool {
+        self.derived.0.contains(name)
+    }
+
+    /// Notes that an environment variable sets the directive `name` to `value`. While the directive has that value,
+    /// CONFIG REWRITE leaves its lines as they are.
+    pub fn note_from_environment(&mut self, name: &'static str, value: Secret) {
+        self.from_environment.insert(name, value);
+    }
+
+    fn is_from_environment(&self, name: &str) -> bool {
+        let given = self.from_environment.get(name);
+        given.is_some_and(|given| self.has_value(name, given) == Some(true))
+    }
+
+    /// Whether the directive `name` has this `value`; `None` if there is no such directive.
+    fn has_value(&self, name: &str, value: &Secret) -> Option<bool> {
+        let (_, row) = find(name.as_bytes())?;
+        Some(value.expose() == row.value(self))
+    }
+
     /// Returns the text of a configuration file with the current values, based on the `old` text.
     ///
     /// Order and comments stay. New lines replace the old lines of a directive and use its current
@@ -125,6 +149,11 @@ impl Config {
         let last_include = includes.last().map(|(number, _)| number);
         let old: Vec<OldLine> = text::lines(old)
             .map(|(number, line)| match classify(line, users.is_some()) {
+                OldLine::Replaceable(LineOwner::Directive(name))
+                    if self.is_from_environment(name) =>
+                {
+                    OldLine::Unchanged(line.to_vec())
+                }
                 OldLine::Replaceable(LineOwner::Directive(name)) if last_include.is_some() => {
                     self.beside_includes(name, line, Some(number) < last_include)
                 }
@@ -152,8 +181,7 @@ impl Config {
     /// Whether the value of a directive differs from its value at the start; `None` if no included file sets it.
     fn has_included_changed(&self, name: &str) -> Option<bool> {
         let loaded = self.included.get(name)?;
-        let (_, row) = find(name.as_bytes())?;
-        Some(loaded.expose() != row.value(self))
+        Some(!self.has_value(name, loaded)?)
     }
 
     /// Like [`Self::rewrite`], for the directive `name` only. All other lines stay as they are.
@@ -199,7 +227,8 @@ impl Config {
                 None
             };
             let lines = match included_has_changed {
-                None if self.derived.0.contains(row.name) => row.lines(self, self),
+                _ if self.is_from_environment(row.name) => Vec::new(),
+                None if self.is_derived(row.name) => row.lines(self, self),
                 None => row.lines(self, &default),
                 Some(true) => replacing(Need::Always),
                 // Replace existing lines anyway: an earlier CONFIG REWRITE may have written another value.

@@ -51,8 +51,8 @@ pub enum Access<'a> {
     Umask,
     /// Only the owner, as for a temporary file that only this server reads.
     Private,
-    /// Only those who can read the file or directory at this path, of which the new one is a copy. The directories above
-    /// the original count too.
+    /// Only those who can read the file or directory at this path, of which the new one is a copy or the successor. The
+    /// directories above the original count too. If there is no original, it is [`Self::Umask`].
     Like(&'a Path),
 }
 
@@ -155,12 +155,12 @@ pub type DiskResult<T> = Result<T, DiskError>;
 /// Replaces a file so that a power failure leaves the old or the new one:
 ///
 /// ```
-/// use dovetail_seam::disk::{Disk, DiskResult, NullDisk, Open, Sync};
+/// use dovetail_seam::disk::{Disk, DiskResult, NullDisk, Open, Sync, create_replacement};
 /// use std::path::Path;
 ///
 /// fn replace(disk: &mut dyn Disk, dir: &Path, name: &str, mut bytes: &[u8]) -> DiskResult<()> {
 ///     let temporary = dir.join("temp");
-///     let file = disk.open(&temporary, Open::Create)?;
+///     let file = create_replacement(disk, &temporary, Open::Create, &dir.join(name))?;
 ///     let mut write = || {
 ///         // A write may be short.
 ///         while !bytes.is_empty() {
@@ -194,6 +194,9 @@ pub trait Disk: fmt::Debug {
     fn open_with(&mut self, path: &Path, how: Open, _access: Access<'_>) -> DiskResult<FileId> {
         self.open(path, how)
     }
+    /// Gives the file `to` the mode and the group of the file `from`, as far as the system allows that. It does nothing if
+    /// there is no such file, and neither does the default.
+    fn copy_mode(&mut self, _from: &Path, _to: &Path) {}
     /// Closes a file. If a sync of it is still running, [`Self::take_finished_sync`] reports the result later.
     fn close(&mut self, file: FileId);
     /// The length of the file, in bytes.
@@ -377,6 +380,29 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Other errors of the system.
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>>;
+    /// Like [`Self::file_names`], for the directories in a directory. Only log lines depend on it, so the default finds none.
+    ///
+    /// # Errors
+    /// As for [`Self::file_names`].
+    fn folder_names(&mut self, _path: &Path) -> DiskResult<Vec<String>> {
+        Ok(Vec::new())
+    }
+}
+
+/// Creates the file at `path`, which is going to take the place of the file `replaced`. It gets the mode and the group of that
+/// file, and is at no moment more open.
+///
+/// # Errors
+/// As for [`Disk::open`].
+pub fn create_replacement(
+    disk: &mut dyn Disk,
+    path: &Path,
+    how: Open,
+    replaced: &Path,
+) -> DiskResult<FileId> {
+    let file = disk.open_with(path, how, Access::Like(replaced))?;
+    disk.copy_mode(replaced, path);
+    Ok(file)
 }
 
 /// Everything that a disk gets when it is opened.

@@ -177,7 +177,7 @@ log_events! {
     BACKUP_ENDED Notice "backup-ended" "`HOTBACKUP` completed a backup.";
     BACKUP_FAILED Warning "backup-failed" "`HOTBACKUP` failed. The running server's data is not affected.";
     SAVE_KILLED Notice "save-killed" "A snapshot or AOF rewrite was cancelled because it is no longer needed.";
-    SNAPSHOT_FORMAT Notice "snapshot-format" "The snapshot uses a different format from the one set in `rdb-format`.";
+    SNAPSHOT_FORMAT Notice "snapshot-format" "The snapshot uses a different format from the one set in `rdb-format`, or has data that other servers skip.";
     LISTPACK_FORM Warning "listpack-form" "A value can be saved for either old or new versions of Redis and Valkey, but not for both. `rdb-format` decides.";
     REWRITE_SCHEDULED Notice "rewrite-scheduled" "An AOF rewrite was postponed because another operation is in progress.";
     AOF_WRITE_FAILED Warning "aof-write-failed" "The append-only file cannot be written.";
@@ -214,7 +214,7 @@ log_events! {
     PRIMARY_LOST Warning "primary-lost" "This replica is disconnected from its primary. Logged at `verbose` if the reason has not changed.";
     REPLICATION_LOG Notice "replication-log" "Reports activity on this server's replication link. Logged at `warning` if an operator needs to intervene.";
     CDC Notice "cdc" "Reports when change data capture starts, stops or completes a snapshot. Logged at `warning` if publishing has failed.";
-    DATA_SET_ASIDE Warning "data-set-aside" "This replica saved a copy of data that its primary has lost, failed to, or removed one for lack of disk space.";
+    DATA_SET_ASIDE Warning "data-set-aside" "This replica saved a copy of data that its primary has lost, failed to, or removed one for a newer copy or for lack of disk space.";
     PRIMARY_COMMAND_FAILED Warning "primary-command-failed" "A command from the primary failed on this replica.";
     FAILOVER_REQUESTED Notice "failover-requested" "A client or another server requested a failover.";
     FAILOVER_STARTED Notice "failover-started" "A replica is taking over.";

@@ -3,7 +3,7 @@
 //! This runs in a child process, in the server itself or on a background thread. An older file stays intact until
 //! the new one replaces it.
 
-use super::disk::{Access, Disk, DiskError, DiskResult, FileId, Open, Sync};
+use super::disk::{Access, Disk, DiskError, DiskResult, FileId, Open, Sync, create_replacement};
 use super::persistence::Save;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -28,13 +28,13 @@ impl SaveFile {
             save.temporary, save.target,
             "an incomplete file would replace the last complete one"
         );
-        let access = if save.is_private {
-            Access::Private
+        let file = if save.is_private {
+            disk.open_with(&save.temporary, Open::Create, Access::Private)?
         } else {
-            Access::Umask
+            create_replacement(disk, &save.temporary, Open::Create, &save.target)?
         };
         Ok(Self {
-            file: disk.open_with(&save.temporary, Open::Create, access)?,
+            file,
             sync_bytes: save.sync_bytes.unwrap_or(u64::MAX),
             unsynced: 0,
             written: 0,

@@ -35,6 +35,8 @@ pub(crate) struct Network {
     pub(crate) uses_tls: bool,
     /// `requirepass`: also the password for other sentinels, unless `sentinel-pass` is set.
     pub(crate) password: Vec<u8>,
+    /// Whether clients on other machines need a password to reconfigure the sentinel.
+    pub(crate) protects_configuration: bool,
 }
 
 /// The state that all parts of a sentinel share. It does not contain the watched servers or the other sentinels.

@@ -5,13 +5,13 @@ use crate::error::Error;
 use crate::lock;
 use anyhow::Result;
 use dovetail_backends::sys::clock;
-use dovetail_backends::sys::file::is_device_or_pipe;
+use dovetail_backends::sys::file::{create_replacement, is_device_or_pipe};
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
 use dovetail_seam::error::ErrorKind;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -262,18 +262,14 @@ fn put(
     bytes: &[u8],
     prepare: &mut dyn FnMut(&File),
 ) -> (Option<File>, io::Result<()>) {
-    let mode = fs::metadata(path).map_or(0o644, |about| about.permissions().mode());
     let temporary = config_file::temporary_name(path);
-    // Nobody else may open the file before it has its final permissions.
-    let mut options = OpenOptions::new();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = match options.open(&temporary) {
+    let mut file = match create_replacement(&temporary, path) {
         Ok(file) => file,
         Err(error) => return (None, Err(error)),
     };
 
     prepare(&file);
-    let done = config_file::replace(&mut file, &temporary, path, bytes, mode);
+    let done = config_file::replace(&mut file, &temporary, path, bytes);
     if done.is_ok() || is_at(&file, path).unwrap_or(false) {
         return (Some(file), done);
     }

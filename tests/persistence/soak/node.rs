@@ -115,7 +115,8 @@ pub(super) struct Node {
     limits: Limits,
     /// The file that collects the logs of all its processes.
     log_file: PathBuf,
-    /// The share of the random rewrites that erase. In a large round, one erasure could take most of the time.
+    /// The share of the random rewrites that erase. In a large round, one erasure could take most of the time. It also
+    /// empties the backlog on disk, from which absent replicas must be able to resume.
     erasing_share: f64,
     /// The full resyncs that its ended processes have served.
     earlier_resyncs: u64,
@@ -149,7 +150,11 @@ impl Node {
             limits: Limits::new(&server, round)?,
             server: Some(server),
             log_file: round.logs.join(format!("{name}.log")),
-            erasing_share: if round.is_large() { 0.0 } else { 0.25 },
+            erasing_share: if round.is_large() || round.has("disk-backlog") {
+                0.0
+            } else {
+                0.25
+            },
             earlier_resyncs: 0,
             interrupted_starts: 0,
         })

@@ -157,8 +157,8 @@ impl Opener<'_> {
     fn add_increment(&self, manifest: &mut Manifest) -> PersistResult<Increment> {
         let entry = self.folder.next_incr()?;
         let path = self.folder.at(&entry.name);
+        let file = self.folder.create_increment(&self.files, manifest, &path)?;
         manifest.incrs.push(entry);
-        let file = self.files.open(&path, Open::CreateNew)?;
         Ok(Increment::empty(file, path))
     }
 

@@ -9,7 +9,7 @@ use super::super::files::Files;
 use super::super::folder::{Committed, Folder, InstalledBase};
 use super::writer::Increment;
 use dovetail_seam::backup::BackupSizes;
-use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{DiskResult, FileId, Sync};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::PersistResult;
 
@@ -77,7 +77,7 @@ impl Rotation {
     fn list_next(&self, folder: &mut Folder) -> DiskResult<NextIncrement> {
         let entry = folder.next_incr()?;
         let path = folder.at(&entry.name);
-        let file = self.files.open(&path, Open::CreateNew)?;
+        let file = folder.create_increment(&self.files, folder.manifest(), &path)?;
 
         let mut manifest = folder.manifest().clone();
         if let Some(last) = manifest.incrs.last_mut() {
@@ -103,6 +103,6 @@ impl Rotation {
 pub(super) fn create_temporary_increment(files: &Files, folder: &Folder) -> DiskResult<Increment> {
     let path = folder.temporary_increment();
     files.discard(&path);
-    let file = files.open(&path, Open::CreateNew)?;
+    let file = folder.create_increment(files, folder.manifest(), &path)?;
     Ok(Increment::empty(file, path))
 }

@@ -96,7 +96,8 @@ group! {
         unixsocketgroup: Text = Text::default(),
         "unixsocketgroup", Kind::Text, StartOnly, Live;
 
-        /// Whether to refuse remote clients when no password is set.
+        /// Whether to refuse remote clients when no password is set. If a sentinel has neither this directive nor a
+        /// password, it admits them, but refuses their commands that would reconfigure it.
         protected_mode: bool = true,
         "protected-mode", Kind::Bool, Mutable, Live;
 

@@ -67,8 +67,9 @@ group! {
 
         /// The format of snapshots and DUMP payloads: redis7 for Redis 7.0 and Valkey 7.2, redis8 for
         /// Redis 7.4 to 8.6, redis88 for Redis 8.8, or valkey9 for Valkey 9. `auto` writes Valkey's format
-        /// after loading a snapshot in that format, and otherwise that of Redis 7.0.
-        /// Only redis88 preserves the idempotent IDs and released entries of streams for Redis, and it also
+        /// after loading a snapshot in that format. After loading one of Redis 8.6 or later, it writes that
+        /// server's format if streams have idempotent IDs. Otherwise it writes that of Redis 7.0.
+        /// redis88 always preserves the idempotent IDs and released entries of streams for Redis, and it also
         /// applies to Redis replicas. redis7 and redis8 write listpacks in the form of servers before Redis 8.8,
         /// and `auto` does so after loading that form.
         /// If the data includes arrays, or TTLs on hash fields or set members, that this format cannot store,

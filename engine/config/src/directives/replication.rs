@@ -108,7 +108,7 @@ group! {
         /// How many of the newest bytes of the AOF survive a rewrite, so that a replica can resume from them. Files are kept
         /// whole, so the oldest one can exceed this size until enough new writes have arrived. It applies to a server with
         /// an AOF that has or is a replica. 0 turns the backlog on disk off: replicas then resume only from memory, and need
-        /// a full resync after a crash.
+        /// a full resync after a crash. BGREWRITEAOF empties this backlog, unless it has the option FAST.
         repl_backlog_disk_size: u64 = 1 << 30,
         "repl-backlog-disk-size", memory(0), Mutable(ReplicaBuffers), Live;
 

@@ -41,6 +41,12 @@ pub(crate) fn locality(ctx: &mut ServerCtx<'_>) -> Locality {
     }
 }
 
+/// Whether the client is on another machine, and acts as a user without a password.
+pub fn is_stranger(ctx: &mut ServerCtx<'_>) -> bool {
+    let session = ctx.session();
+    !session.is_local() && session.user().is_some_and(|user| !user.needs_login())
+}
+
 /// The row of a command of the group `generic`.
 pub(crate) const fn generic_row(
     name: &'static str,

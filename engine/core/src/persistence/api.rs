@@ -19,6 +19,7 @@ impl PersistenceState {
         let bytes = if is_failing { 0 } else { bytes };
         self.store
             .with_backlog(|backlog| backlog.keep_backlog(bytes));
+        self.recheck_unerased_backlog();
     }
 
     /// The files from which a replica can resume, oldest first. `Pending` while they are being renamed.

@@ -19,7 +19,7 @@ const SAVES: Flags = Flags::ADMIN
 
 pub(crate) const SPECS: &[ServerSpec] = &[
     row("bgrewriteaof", -1, "1.0.0", SAVES, bgrewriteaof)
-        .doc("[FAST]", "Rewrites the append-only file in the background. Without `FAST`, it also erases deleted values from the cold store."),
+        .doc("[FAST]", "Rewrites the append-only file in the background. Without `FAST`, it also erases deleted values from the cold store and the backlog on disk."),
     row("bgsave", -1, "1.0.0", SAVES, bgsave)
         .history(&[("3.2.2", "`SCHEDULE`."), ("8.1.0", "`CANCEL`.")])
         .doc(
@@ -49,7 +49,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
         .doc("", "Saves the dataset and blocks the server meanwhile."),
 ];
 
-/// `BGREWRITEAOF [FAST]`: without `FAST`, deleted values are first erased from the cold store and the dictionaries. Replies that
+/// `BGREWRITEAOF [FAST]`: without `FAST`, deleted values are also erased from the cold store, the dictionaries and the backlog. Replies that
 /// the rewrite was started, or will start after the current save.
 fn bgrewriteaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 1);

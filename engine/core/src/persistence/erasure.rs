@@ -1,15 +1,17 @@
-//! `BGREWRITEAOF` with tiering: erases deleted values from the cold store and the dictionaries, and then rewrites the AOF.
+//! `BGREWRITEAOF`: erases deleted values from the cold store and the dictionaries, rewrites the AOF, and empties the backlog on disk.
 //!
 //! Shape: an erasure pauses for each save. Checkpoints thus go on, and release the files that it has emptied so far.
-//! Without tiering, the rewrite is the whole erasure, and only its status is kept here.
+//! Without tiering, it begins with the rewrite. The backlog goes with the files that the rewrite replaces, or as soon as no connected
+//! replica needs it.
 //! Not here: the steps themselves (`dovetail_dataset::keyspace::cold::Erasure`).
 //!
 //! Invariants:
-//! - After an *erasure* has succeeded, neither the AOF nor the cold store nor a dictionary has a value that was deleted
-//!   before it. Only an explicit `BGREWRITEAOF` without `FAST` starts one.
+//! - After an *erasure* has succeeded, neither the AOF, its backlog, the cold store nor a dictionary has a value that was
+//!   deleted before it. Only an explicit `BGREWRITEAOF` without `FAST` starts one.
 //! - The status is `ok` only if a rewrite has begun after the preparation, and the emptied files are gone.
 
 use super::bgsave::start_rewrite;
+use super::history::history_dir;
 use super::save::SaveContext;
 use super::save_context;
 use super::state::PersistenceState;
@@ -24,6 +26,7 @@ use dovetail_seam::disk::Open;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use std::path::PathBuf;
+use std::task::Poll;
 
 /// The command itself takes this many steps. They are enough to begin the rewrite if there is nothing to erase.
 const FIRST_STEPS: u32 = 8;
@@ -34,7 +37,7 @@ const POLL_PERIOD: Micros = Micros::from_millis(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErasureStatus {
     Ok,
-    /// The store cannot erase, the backlog on disk or the history keeps old files, or the rewrite has failed or was cancelled.
+    /// The store cannot erase, the operator keeps replaced files, or the rewrite has failed or was cancelled.
     Incomplete,
     /// A step of the erasure itself has failed.
     Failed,
@@ -64,8 +67,8 @@ struct RunningErasure {
 #[derive(Debug)]
 enum Latest {
     Running(RunningErasure),
-    /// Without tiering: it has this result when the next rewrite has succeeded.
-    AwaitsRewrite(ErasureStatus),
+    /// Without tiering: it ends when the next rewrite has succeeded.
+    AwaitsRewrite,
     Ended(ErasureStatus),
 }
 
@@ -75,6 +78,8 @@ pub(super) struct ErasureState {
     latest: Option<Latest>,
     /// The history has values from before the last erasure for as long as one of these files exists.
     unerased_history: Vec<PathBuf>,
+    /// The backlog on disk still has files that the rewrite of an erasure has replaced.
+    has_unerased_backlog: bool,
 }
 
 impl ErasureState {
@@ -102,33 +107,74 @@ impl PersistenceState {
         erasure.is_some_and(|erasure| erasure.stage != Stage::Scheduled)
     }
 
+    /// Whether an erasure wants the backlog on disk to be empty.
+    pub(crate) fn erases_backlog(&self) -> bool {
+        let awaits_rewrite = match &self.erasure.latest {
+            Some(Latest::Running(erasure)) => erasure.stage == Stage::Rewriting,
+            Some(Latest::AwaitsRewrite) => true,
+            Some(Latest::Ended(_)) | None => false,
+        };
+        self.erasure.has_unerased_backlog || (awaits_rewrite && self.is_rewriting())
+    }
+
+    /// Notices when the last file that an erasure has replaced is gone.
+    pub(super) fn recheck_unerased_backlog(&mut self) {
+        if self.erasure.has_unerased_backlog {
+            // The last file is the one that the AOF continues in.
+            let is_empty = matches!(self.backlog_files(), Poll::Ready(files) if files.len() <= 1);
+            self.erasure.has_unerased_backlog = !is_empty;
+        }
+    }
+
     /// Notes that an AOF rewrite has succeeded.
     pub(super) fn note_rewrite_for_erasure(&mut self, context: &mut SaveContext<'_>) {
         match &mut self.erasure.latest {
             Some(Latest::Running(erasure)) if erasure.stage == Stage::Rewriting => {
                 erasure.stage = Stage::Rewritten;
             }
-            Some(Latest::AwaitsRewrite(status)) => {
-                self.erasure.latest = Some(Latest::Ended(*status));
-                self.note_unerased_history(context);
-            }
-            Some(Latest::Running(_) | Latest::Ended(_)) | None => {}
+            Some(Latest::AwaitsRewrite) => self.end_erasure(ErasureStatus::Ok, context),
+            Some(Latest::Running(_) | Latest::Ended(_)) | None => return,
         }
-    }
 
-    fn note_unerased_history(&mut self, context: &mut SaveContext<'_>) {
-        self.erasure.unerased_history = self.history_bases(context.config);
-        if !self.erasure.unerased_history.is_empty() {
-            let line = "The history keeps deleted values until they have expired, or until you remove history-dir";
+        self.erasure.has_unerased_backlog = !context.config.persistence.aof_disable_auto_gc;
+        self.recheck_unerased_backlog();
+        if self.erasure.has_unerased_backlog && context.replication.has_reader_of_disk_backlog() {
+            let line = "The backlog on disk keeps deleted values until the replicas have finished their resyncs";
             context.log(log_event::SAVE_ENDED, line);
         }
     }
 
-    /// The value of `aof_last_erasure_status`, if there is a cold store or a history. An erasure is incomplete until the
-    /// history from before it has expired or was purged.
+    /// Records the `status` of an erasure, and logs the copies that it has spared.
+    fn end_erasure(&mut self, mut status: ErasureStatus, context: &mut SaveContext<'_>) {
+        let config = context.config;
+        let mut spared = self.spared_copies(config);
+        self.erasure.unerased_history = self.history_bases(config);
+        if !self.erasure.unerased_history.is_empty() {
+            spared.push(history_dir(config));
+        }
+        for path in spared {
+            let line = format!(
+                "Deleted values may remain in {}, which BGREWRITEAOF never changes. Remove it to erase them",
+                path.display()
+            );
+            context.log(log_event::SAVE_ENDED, &line);
+        }
+
+        if status == ErasureStatus::Ok && config.persistence.aof_disable_auto_gc {
+            status = ErasureStatus::Incomplete;
+            let line =
+                "Deleted values remain in the replaced AOF files, because of aof-disable-auto-gc";
+            context.log(log_event::SAVE_ENDED, line);
+        }
+        self.erasure.latest = Some(Latest::Ended(status));
+    }
+
+    /// The value of `aof_last_erasure_status`, if there is a cold store, a history or an unerased backlog. An erasure is
+    /// incomplete until the history from before it has expired or was purged.
     pub(super) fn erasure_status(&self, keyspace: &Keyspace) -> Option<&'static str> {
         let unerased = &self.erasure.unerased_history;
-        if self.history.is_none() && unerased.is_empty() && keyspace.tier().is_none() {
+        let waits = self.erasure.has_unerased_backlog;
+        if self.history.is_none() && unerased.is_empty() && keyspace.tier().is_none() && !waits {
             return None;
         }
         let Some(Latest::Ended(status)) = self.erasure.latest else {
@@ -142,6 +188,7 @@ impl PersistenceState {
                 .is_ok()
         };
         Some(match status {
+            ErasureStatus::Ok if waits => "waiting",
             ErasureStatus::Ok if !unerased.iter().any(exists) => "ok",
             ErasureStatus::Ok | ErasureStatus::Incomplete => "incomplete",
             ErasureStatus::Failed => "err",
@@ -157,11 +204,6 @@ impl PersistenceState {
 
 /// Schedules an erasure with its rewrite. Returns false if there is no cold store, so that the caller only has to rewrite.
 pub(super) fn schedule_erasure(ctx: &mut ServerCtx<'_>) -> bool {
-    let status_after_rewrite = if has_backlog_on_disk(ctx) {
-        ErasureStatus::Incomplete
-    } else {
-        ErasureStatus::Ok
-    };
     let erasure = Erasure::begin(ctx.keyspace).map(|steps| RunningErasure {
         steps,
         stage: Stage::Scheduled,
@@ -170,15 +212,8 @@ pub(super) fn schedule_erasure(ctx: &mut ServerCtx<'_>) -> bool {
     });
 
     let state = &mut ctx.server.persistence.erasure;
-    let without_store = Latest::AwaitsRewrite(status_after_rewrite);
-    state.latest = Some(erasure.map_or(without_store, Latest::Running));
+    state.latest = Some(erasure.map_or(Latest::AwaitsRewrite, Latest::Running));
     state.is_pending()
-}
-
-fn has_backlog_on_disk(ctx: &ServerCtx<'_>) -> bool {
-    ctx.server.persistence.keeps_aof()
-        && ctx.server.replication.has_stream()
-        && ctx.config.replication.repl_backlog_disk_size > 0
 }
 
 /// Takes the first steps of the scheduled erasure. No save may be running.
@@ -260,7 +295,8 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
 
     let is_over = matches!(erased, Ok(Erased::Done | Erased::Unsupported) | Err(_));
     if is_over && erasure.stage != Stage::Preparing {
-        end(ctx, erasure.status);
+        let (persistence, mut context) = save_context(ctx);
+        persistence.end_erasure(erasure.status, &mut context);
         return Ok(());
     }
     if is_over {
@@ -269,22 +305,6 @@ fn advance(ctx: &mut ServerCtx<'_>, goes_on: &mut dyn FnMut() -> bool) -> Result
     ctx.server.persistence.erasure.latest = Some(Latest::Running(erasure));
     // The rewrite follows a failure too: the client has asked for it, and on a full disk it frees the emptied files.
     if is_over { start_rewrite(ctx) } else { Ok(()) }
-}
-
-/// Reports the `status` of an erasure that has ended, unless the backlog on disk or the history still has the deleted values.
-fn end(ctx: &mut ServerCtx<'_>, status: ErasureStatus) {
-    let (persistence, mut context) = save_context(ctx);
-    persistence.note_unerased_history(&mut context);
-
-    let status = if status == ErasureStatus::Ok && has_backlog_on_disk(ctx) {
-        let line = "The backlog on disk may still have deleted values. To erase them too, set repl-backlog-disk-size 0 \
-                    before BGREWRITEAOF";
-        ctx.host.log(log_event::TIERED_NOTE, line);
-        ErasureStatus::Incomplete
-    } else {
-        status
-    };
-    ctx.server.persistence.erasure.latest = Some(Latest::Ended(status));
 }
 
 fn log_failure(ctx: &mut ServerCtx<'_>, why: &SeamError) {

@@ -181,7 +181,7 @@ pub(crate) fn keep_history(server: &mut ServerState) {
     });
 }
 
-fn history_dir(config: &Config) -> PathBuf {
+pub(super) fn history_dir(config: &Config) -> PathBuf {
     folder(config).join(config.persistence.history_dir.to_string())
 }
 

@@ -35,6 +35,7 @@ mod schedule;
 mod seed;
 mod sending;
 mod set_aside;
+mod spared_copies;
 mod state;
 mod store;
 mod text_file;

@@ -489,6 +489,8 @@ impl PersistenceState {
     /// Warns in the server's log if the snapshot is not written in the configured `rdb-format`, because that format
     /// would lose data. Warns again only when the format changes.
     pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
+        self.report_idempotent_ids(context, format);
+
         let configured = context.config.persistence.rdb_format;
         let preferred = context.keyspace.target(configured).format;
         let has_changed = self.reported_format.replace(format) != Some(format);
@@ -509,6 +511,20 @@ impl PersistenceState {
              use dovetail-check --convert"
         );
         context.log(log_event::SNAPSHOT_FORMAT, &line);
+    }
+
+    /// Says once that a snapshot in this `format` has idempotent ids that only Dovetail reads.
+    fn report_idempotent_ids(&mut self, context: &mut SaveContext<'_>, format: Format) {
+        let are_hidden = !format.has_idempotent_ids() && context.keyspace.has_idempotent_ids();
+        let was_reported = std::mem::replace(&mut self.has_reported_idempotent_ids, are_hidden);
+        if are_hidden && !was_reported {
+            let line = format!(
+                "The snapshot is written as {}, from which only Dovetail loads the idempotent IDs of streams. To keep them \
+                 in Redis 8.8, set rdb-format redis88 and save again",
+                format.magic()
+            );
+            context.log(log_event::SNAPSHOT_FORMAT, &line);
+        }
     }
 
     /// Cancels the background save, if there is one, and removes its file.

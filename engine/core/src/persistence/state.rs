@@ -237,6 +237,8 @@ pub(crate) struct PersistenceState {
     pub(super) reported_format: Option<rdb::Format>,
     /// Whether the server's log has said that the form of listpacks matters.
     pub(super) has_reported_listpack_form: bool,
+    /// Whether the log has said that Redis cannot read the idempotent ids in the snapshots.
+    pub(super) has_reported_idempotent_ids: bool,
     /// Whether the checksums of snapshots and of RESTORE payloads are verified.
     pub(super) verify_checksums: VerifyChecksum,
     /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
@@ -307,6 +309,7 @@ impl PersistenceState {
             saves_begun: 0,
             reported_format: None,
             has_reported_listpack_form: false,
+            has_reported_idempotent_ids: false,
             verify_checksums: VerifyChecksum::Yes,
             flush_delay_us: 0,
             slowest_sync: Micros(0),

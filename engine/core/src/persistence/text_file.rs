@@ -1,6 +1,6 @@
 //! Reads and replaces small text files beside the dataset. The event loop waits for the disk meanwhile.
 
-use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync};
+use dovetail_seam::disk::{Disk, DiskResult, FileId, Open, Sync, create_replacement};
 use std::path::Path;
 
 /// `ENOENT`.
@@ -56,16 +56,16 @@ pub(crate) fn append_text(disk: &mut dyn Disk, file: FileId, text: &str) -> Disk
     Ok(())
 }
 
-/// Replaces a file atomically and durably.
+/// Replaces a file atomically and durably, and keeps its mode.
 ///
 /// # Errors
 /// Those of the disk. The file has either the old or the new text.
 pub(crate) fn replace_text(disk: &mut dyn Disk, path: &Path, text: &str) -> DiskResult<()> {
     let temporary = path.with_added_extension("tmp");
-    with_file(disk, &temporary, Open::Create, |disk, file| {
-        append_text(disk, file, text)?;
-        disk.sync(file, Sync::Data)
-    })?;
+    let file = create_replacement(disk, &temporary, Open::Create, path)?;
+    let written = append_text(disk, file, text).and_then(|()| disk.sync(file, Sync::Data));
+    disk.close(file);
+    written?;
 
     disk.rename(&temporary, path)?;
     disk.sync_folder(path.parent().unwrap_or(path))

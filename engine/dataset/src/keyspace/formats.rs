@@ -34,7 +34,21 @@ impl Keyspace {
     /// The servers for which snapshots and payloads are written, if `rdb-format` has the `configured` value.
     #[must_use]
     pub fn target(&self, configured: RdbFormat) -> Target {
-        self.origin.target(configured)
+        let mut target = self.origin.target(configured);
+        // The server that the data came from must find the ids after a swap back. It cannot read their auxiliary field.
+        if let Some(format) = self.origin.format_with_ids
+            && configured == RdbFormat::Auto
+            && self.has_idempotent_ids()
+        {
+            target.format = format;
+        }
+        target
+    }
+
+    /// Whether streams remember idempotent ids, or did so in the last snapshot that was loaded.
+    #[must_use]
+    pub fn has_idempotent_ids(&self) -> bool {
+        self.origin.has_idempotent_ids || self.dbs.iter().any(Db::has_idempotent_ids)
     }
 
     /// `preferred` if it can store the types of all keys, else the oldest Redis format that can.

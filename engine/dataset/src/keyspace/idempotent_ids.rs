@@ -26,6 +26,10 @@ impl Db {
         }
     }
 
+    pub(super) fn has_idempotent_ids(&self) -> bool {
+        !self.idempotent_streams.names.is_empty()
+    }
+
     /// The producers of the stream at `key`, if it is in memory and remembers any id.
     fn producers(&self, key: &Key<'_>) -> Option<&Producers> {
         let entry = self.store.find(key.hash, key.bytes);
@@ -68,7 +72,7 @@ impl Keyspace {
     pub fn forget_idempotent_ids(&mut self, steps: u32) {
         let now_ms = self.last_past_ms() + 1;
         for db in &mut self.dbs {
-            if !db.idempotent_streams.names.is_empty() {
+            if db.has_idempotent_ids() {
                 db.forget_idempotent_ids(now_ms, steps);
             }
         }

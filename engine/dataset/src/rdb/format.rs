@@ -1,6 +1,6 @@
 //! The RDB versions: which servers can load them, and what each cannot store.
 
-use super::write::producers_to_save;
+use super::write::{idle_consumers, producers_to_save};
 use super::{ListpackForm, VALKEY_VERSION, VERSION};
 use crate::value::expiring::{Expired, each, is_expiring_tag, len_and_earliest};
 use crate::value::{Kind, Value, kind_of};
@@ -16,7 +16,7 @@ pub enum Format {
     Redis7,
     /// Redis 7.4 and later: fields of hashes can have TTLs.
     Redis8,
-    /// Redis 8.6 and later: streams can store the ids of idempotent XADDs. Only DUMP payloads use this format.
+    /// Redis 8.6 and later: streams can store the ids of idempotent XADDs.
     Redis86,
     /// Redis 8.8 and later: pending entries of streams can be released (XNACK), and there are arrays.
     Redis88,
@@ -58,6 +58,10 @@ impl Target {
 pub struct Origin {
     /// Whether it has a format of Valkey.
     pub is_valkey: bool,
+    /// The newest format with idempotent ids that the server reads, if there is one.
+    pub format_with_ids: Option<Format>,
+    /// Whether a stream in the snapshot has idempotent ids, or settings for them.
+    pub has_idempotent_ids: bool,
     /// The form of its listpacks. `None` if they are the same in both forms.
     pub listpacks: Option<ListpackForm>,
 }
@@ -179,7 +183,8 @@ impl Format {
     }
 
     /// Whether this format stores the ids with which a stream detects repeated XADDs (idempotent ids).
-    pub(super) const fn has_idempotent_ids(self) -> bool {
+    #[must_use]
+    pub const fn has_idempotent_ids(self) -> bool {
         matches!(self, Self::Redis86 | Self::Redis88 | Self::Redis812)
     }
 
@@ -211,12 +216,7 @@ impl Format {
                 return Some((Omission::StreamCounters, 1));
             }
             let groups = stream.groups().iter();
-            let consumers = groups.flat_map(|(_, group)| group.consumers());
-            // When a snapshot lacks a consumer's active time, the loader uses its seen time instead. So data is lost
-            // only if the two differ.
-            let changed =
-                consumers.filter(|(_, consumer)| consumer.active_ms != Some(consumer.seen_ms));
-            let changed = changed.count() as u64;
+            let changed = groups.flat_map(|(_, group)| idle_consumers(group)).count() as u64;
             let is_left_out = changed > 0 && !self.has_consumer_activity();
             return is_left_out.then_some((Omission::ConsumerActivity, changed));
         }
@@ -254,7 +254,7 @@ pub enum Omission {
     Functions,
     /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot of an older format.
     IdempotentIds,
-    /// The times when consumers of streams last got an entry.
+    /// The times when consumers of streams last got an entry. Only Dovetail reads them from a snapshot of an older format.
     ConsumerActivity,
     /// How many entries were added to a stream, deleted from it, and read by its groups.
     StreamCounters,

@@ -60,6 +60,8 @@ pub const CACHE_FIELD_PREFIX: &[u8] = b"cache:";
 /// The name of the auxiliary field that precedes a stream and holds the ids of its idempotent XADDs. Other servers
 /// skip the field, because they do not know it.
 const PRODUCERS_FIELD: &[u8] = b"stream-idmp";
+/// Like [`PRODUCERS_FIELD`], for the times at which the consumers of the stream last got an entry.
+const ACTIVE_TIMES_FIELD: &[u8] = b"stream-active";
 
 const _: () = assert!(
     VERSION <= VERSION_MAX,

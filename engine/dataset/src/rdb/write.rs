@@ -14,7 +14,7 @@ mod parts;
 mod stream;
 
 pub use packer::FilePacker;
-pub(super) use stream::producers_to_save;
+pub(super) use stream::{idle_consumers, producers_to_save};
 
 use super::read::Usage;
 use super::{

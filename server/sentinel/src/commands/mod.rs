@@ -14,9 +14,14 @@ use crate::monitor::Monitor;
 use crate::watched_primary::WatchedPrimary;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_core::ServerCtx;
+use dovetail_core::commands::is_stranger;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::host::Host;
 use std::cell::RefMut;
+
+const PROTECTED: &str = "DENIED This sentinel has no password, so it takes this command only over the loopback \
+    interface or a Unix socket. Set 'requirepass' on all sentinels and restart them, or turn this protection off \
+    with 'protected-mode no'.";
 
 /// A request of a client, and the buffer for its reply.
 #[derive(Debug)]
@@ -46,6 +51,15 @@ fn serve(
         protocol: ctx.reply.protocol,
     };
     run(&mut monitor_of(ctx.host), &mut Call { args: *args, reply })
+}
+
+/// Refuses a client that may ask and vote, but not reconfigure or stop the sentinel, or read its passwords.
+fn check_is_operator(ctx: &mut ServerCtx<'_>) -> Outcome {
+    let is_protected = monitor_of(ctx.host).state.network.protects_configuration;
+    if is_protected && is_stranger(ctx) {
+        return Err(CmdError::fixed(PROTECTED));
+    }
+    Ok(())
 }
 
 /// An error reply with the prefix `ERR`.

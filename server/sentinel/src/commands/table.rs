@@ -1,6 +1,6 @@
 //! The command table of a sentinel: SENTINEL, and some commands of an ordinary server, a few with another handler.
 
-use super::{alter, query, serve, server};
+use super::{alter, check_is_operator, query, serve, server};
 use dovetail_acl::Catalog;
 use dovetail_command::{CmdError, CommandTable, Flags, Group, Outcome, docs};
 use dovetail_core::{ServerCtx, ServerHandler, ServerSpec, commands, server_spec};
@@ -13,9 +13,16 @@ macro_rules! own {
     };
 }
 
+/// Like `own`, for a command that strangers may not run.
+macro_rules! for_operators {
+    ($run:path) => {
+        |ctx, args| check_is_operator(ctx).and_then(|()| serve(ctx, args, $run))
+    };
+}
+
 /// All commands of a sentinel: the same that redis-sentinel has.
 pub(crate) const FAMILIES: &[&[ServerSpec]] = &[
-    commands::CLIENT,
+    &[CLIENT.subcommands(&OF_CLIENT)],
     commands::COMMAND,
     &[
         ACL.subcommands(&OF_ACL),
@@ -29,8 +36,12 @@ pub(crate) const FAMILIES: &[&[ServerSpec]] = &[
         replaced(commands::INFO, "info", server::info),
         replaced(commands::PUBSUB, "publish", own!(server::publish)),
         replaced(commands::REPLICATION, "role", own!(server::role)),
-        replaced(commands::SHUTDOWN, "shutdown", own!(server::shutdown))
-            .doc("[NOSAVE | SAVE] [NOW] [FORCE]", "Ends the sentinel."),
+        replaced(
+            commands::SHUTDOWN,
+            "shutdown",
+            for_operators!(server::shutdown),
+        )
+        .doc("[NOSAVE | SAVE] [NOW] [FORCE]", "Ends the sentinel."),
         sub("sentinel", -2, missing_subcommand, "2.8.4")
             .doc("", "Shows and changes the watched primaries.")
             .subcommands(OF_SENTINEL),
@@ -44,10 +55,28 @@ pub fn catalog() -> Catalog {
 }
 
 const ACL: ServerSpec = row(commands::ACL, "acl");
+const CLIENT: ServerSpec = row(commands::CLIENT, "client");
 
-/// The subcommands of ACL. Those that change users also save them.
+/// The subcommands of CLIENT. Strangers may not silence the sentinel, or cut off its peers.
+const OF_CLIENT: [ServerSpec; CLIENT.subcommands.len()] = {
+    let all = CLIENT.subcommands;
+    let run: ServerHandler = |ctx, args| run_for_operator(CLIENT.subcommands, ctx, args);
+    let mut rows = *all.first_chunk().expect("the length is theirs");
+    rows[position(all, "kill")].run = run;
+    rows[position(all, "pause")].run = run;
+    rows
+};
+
+/// The subcommands of ACL. Strangers may not run the administrative ones. Those that change users also save them.
 const OF_ACL: [ServerSpec; ACL.subcommands.len()] = {
-    let mut rows = *ACL.subcommands.first_chunk().expect("the length is theirs");
+    let mut rows: [ServerSpec; _] = *ACL.subcommands.first_chunk().expect("the length is theirs");
+    let mut at = 0;
+    while at < rows.len() {
+        if rows[at].info.flags.intersects(Flags::ADMIN) {
+            rows[at].run = |ctx, args| run_for_operator(ACL.subcommands, ctx, args);
+        }
+        at += 1;
+    }
     rows[position(ACL.subcommands, "deluser")].run = change_users;
     rows[position(ACL.subcommands, "setuser")].run = change_users;
     rows
@@ -55,10 +84,10 @@ const OF_ACL: [ServerSpec; ACL.subcommands.len()] = {
 
 const OF_SENTINEL: &[ServerSpec] = &[
 sub("ckquorum", 3, own!(query::ckquorum), "2.8.4").doc("master-name", "Checks whether enough sentinels answer for the quorum, and for the majority that authorizes a failover."),
-sub("config", -3, own!(alter::config), "6.2.0").doc("<SET parameter value [parameter value ...] | GET parameter [parameter ...]>", "Sets or returns options of the sentinel itself."),
-sub("debug", -2, own!(alter::debug), "7.0.0").doc("[parameter value [parameter value ...]]", "Returns or sets periods and timeouts, in milliseconds."),
-sub("failover", -3, own!(alter::failover), "2.8.4").doc("master-name [COORDINATED]", "Promotes a replica without asking the other sentinels; with COORDINATED only if the primary hands over."),
-sub("flushconfig", 2, own!(alter::confirm_saved), "2.8.4").doc("", "Writes the configuration file, with the present state."),
+sub("config", -3, for_operators!(alter::config), "6.2.0").doc("<SET parameter value [parameter value ...] | GET parameter [parameter ...]>", "Sets or returns options of the sentinel itself."),
+sub("debug", -2, for_operators!(alter::debug), "7.0.0").doc("[parameter value [parameter value ...]]", "Returns or sets periods and timeouts, in milliseconds."),
+sub("failover", -3, for_operators!(alter::failover), "2.8.4").doc("master-name [COORDINATED]", "Promotes a replica without asking the other sentinels; with COORDINATED only if the primary hands over."),
+sub("flushconfig", 2, for_operators!(alter::confirm_saved), "2.8.4").doc("", "Writes the configuration file, with the present state."),
 GET_ADDRESS,
 alias("get-primary-addr-by-name", GET_ADDRESS),
 sub("help", 2, help, "6.2.0").flags(Flags::empty()).doc("", "Explains the subcommands."),
@@ -69,16 +98,16 @@ MASTER,
 alias("primary", MASTER),
 MASTERS,
 alias("primaries", MASTERS),
-sub("monitor", 6, own!(alter::monitor), "2.8.4").doc("name ip port quorum", "Starts watching a primary."),
+sub("monitor", 6, for_operators!(alter::monitor), "2.8.4").doc("name ip port quorum", "Starts watching a primary."),
 sub("myid", 2, own!(query::my_id), "6.2.0").doc("", "Returns the id of this sentinel."),
 sub("pending-scripts", 2, own!(query::pending_scripts), "2.8.4").doc("", "Describes the scripts that run or wait."),
-sub("remove", 3, own!(alter::remove_primary), "2.8.4").doc("master-name", "Stops watching a primary."),
+sub("remove", 3, for_operators!(alter::remove_primary), "2.8.4").doc("master-name", "Stops watching a primary."),
 REPLICAS,
 alias("slaves", REPLICAS),
-sub("reset", 3, own!(alter::reset_matching), "2.8.4").doc("pattern", "Forgets the replicas and sentinels of the primaries whose names match."),
+sub("reset", 3, for_operators!(alter::reset_matching), "2.8.4").doc("pattern", "Forgets the replicas and sentinels of the primaries whose names match."),
 sub("sentinels", 3, own!(query::sentinels), "2.8.4").doc("master-name", "Describes the other sentinels that watch a primary."),
-sub("set", -5, own!(alter::set), "2.8.4").doc("master-name option value [option value ...]", "Changes the settings of a primary."),
-sub("simulate-failure", -3, own!(alter::simulate_failure), "3.2.0").doc("[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]", "Lets this sentinel crash during its next failover."),
+sub("set", -5, for_operators!(alter::set), "2.8.4").doc("master-name option value [option value ...]", "Changes the settings of a primary."),
+sub("simulate-failure", -3, for_operators!(alter::simulate_failure), "3.2.0").doc("[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]", "Lets this sentinel crash during its next failover."),
 ];
 
 const GET_ADDRESS: ServerSpec = sub(
@@ -142,10 +171,20 @@ const fn replaced(specs: &[ServerSpec], name: &str, run: ServerHandler) -> Serve
     }
 }
 
+/// Runs one of the `subcommands` of an ordinary server, unless the client is a stranger.
+fn run_for_operator(
+    subcommands: &[ServerSpec],
+    ctx: &mut ServerCtx<'_>,
+    args: &Args<'_>,
+) -> Outcome {
+    check_is_operator(ctx)?;
+    let name = ctx.commands.row(ctx.command).spec.name;
+    (row(subcommands, name).run)(ctx, args)
+}
+
 /// Runs an ACL subcommand as an ordinary server does, then saves the users in the configuration file.
 fn change_users(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let name = ctx.commands.row(ctx.command).spec.name;
-    (row(ACL.subcommands, name).run)(ctx, args)?;
+    run_for_operator(ACL.subcommands, ctx, args)?;
     server::save_users(ctx);
     Ok(())
 }

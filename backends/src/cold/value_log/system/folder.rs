@@ -163,6 +163,23 @@ impl Folder {
         }
     }
 
+    /// Creates the file `id` with the mode of the other data files, whose values compaction will move into it.
+    fn create(&self, id: FileId) -> Result<DirectFile, SystemError> {
+        let path = self.path_of(id);
+        let entries = std::fs::read_dir(&self.path)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let model = entries
+            .filter_map(|entry| file_named(entry.file_name().to_str()?))
+            .find(|other| *other < FileId::RESERVE && *other != id);
+        if let Some(model) = model {
+            // After a failure, the call below reports the cause.
+            drop(file::create_replacement(&path, &self.path_of(model)));
+        }
+        DirectFile::create(&path, self.io_mode)
+    }
+
     /// Runs a request. `file` is its open file, if there is one; the request may open or close it.
     pub(super) fn run(
         &self,
@@ -187,10 +204,7 @@ impl Folder {
             Operation::Sync => file::sync_data(open()?.file()),
             Operation::SyncFolder => file::sync_all(&self.fd),
             Operation::Create => {
-                *file = Some(Arc::new(DirectFile::create(
-                    &self.path_of(request.file),
-                    self.io_mode,
-                )?));
+                *file = Some(Arc::new(self.create(request.file)?));
                 Ok(())
             }
             Operation::Allocate(bytes) => {

@@ -25,6 +25,9 @@ use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile, s
 use mark::{Header, Lead, Stamp};
 use std::path::Path;
 
+/// In the name under which an ignored copy is kept, this follows its own name.
+pub(super) const IGNORED: &str = ".ignored-";
+
 /// What the server knows about the copies in its directory.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
@@ -120,7 +123,7 @@ impl PersistenceState {
             ignored_origin: ignored_snapshot.and_then(|file| inspector.origin(file)),
             comparison,
             snapshot: stamp_of(snapshot),
-            kept_suffix: is_in_doubt.then(|| format!(".ignored-{tag}")),
+            kept_suffix: is_in_doubt.then(|| format!("{IGNORED}{tag}")),
         });
         Ok(())
     }

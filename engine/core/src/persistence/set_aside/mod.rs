@@ -81,6 +81,7 @@ pub(crate) fn continue_set_aside(server: &mut ServerState) -> Poll<()> {
         }
         Ok(Poll::Ready(())) => {
             server.persistence.set_aside.newest = Some(job.name);
+            remove_displaced(server, &shelf, job.name);
             let path = shelf.path_of(job.name);
             format!(
                 "The data of this replica are set aside in {}",
@@ -97,6 +98,19 @@ pub(crate) fn continue_set_aside(server: &mut ServerState) -> Poll<()> {
     };
     server.host.log(log_event::DATA_SET_ASIDE, &line);
     Poll::Ready(())
+}
+
+fn remove_displaced(server: &mut ServerState, shelf: &Shelf, newest: CopyName) {
+    let report = |name| {
+        let line = format!(
+            "Removing the data that were set aside in {}, because a replica keeps only its newest copy and the largest of \
+             the others",
+            shelf.path_of(name).display()
+        );
+        server.host.log(log_event::DATA_SET_ASIDE, &line);
+    };
+    // A copy too many is no reason to keep the replica from its primary. The next copy tries again.
+    drop(shelf.remove_displaced_by(newest, report));
 }
 
 fn advance(server: &mut ServerState, shelf: &Shelf, job: &mut Job) -> Result<Poll<()>, SeamError> {
@@ -201,6 +215,13 @@ impl PersistenceState {
         if self.set_aside.newest.is_some() {
             self.find_copies_set_aside(config);
         }
+    }
+
+    /// The directories of all copies.
+    pub(super) fn all_set_aside(&self, config: &Config) -> Vec<PathBuf> {
+        let shelf = self.shelf(config);
+        let copies = shelf.copies().unwrap_or_default();
+        copies.into_iter().map(|name| shelf.path_of(name)).collect()
     }
 
     /// The directory of the newest copy that was set aside.

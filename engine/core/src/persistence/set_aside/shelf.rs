@@ -160,24 +160,31 @@ impl Shelf {
             .or_else(|_| copy_file(disk, snapshot, &target))
     }
 
-    /// Makes a copy durable whose directory has all its files, and removes the copies that it displaces.
+    /// Makes a copy durable whose directory has all its files.
     pub(super) fn finish_copy(&self, name: CopyName) -> DiskResult<()> {
         self.disk.borrow_mut().sync_folder(&self.path_of(name))?;
         self.disk.borrow_mut().sync_folder(&self.root())?;
-        self.rename_note(name, UNFINISHED, COMPLETE)?;
-
-        // A copy too many is no reason to keep the replica from its primary. The next copy tries again.
-        drop(self.remove_displaced_by(name));
-        Ok(())
+        self.rename_note(name, UNFINISHED, COMPLETE)
     }
 
-    fn remove_displaced_by(&self, newest: CopyName) -> DiskResult<()> {
-        let older = self.copies()?.into_iter().filter(|copy| *copy != newest);
-        let largest = older.max_by_key(|copy| (copy.keys, copy.unix_ms));
+    /// Removes the copies that the `newest` one displaces, and tells `report` of each.
+    pub(super) fn remove_displaced_by(
+        &self,
+        newest: CopyName,
+        mut report: impl FnMut(CopyName),
+    ) -> DiskResult<()> {
+        let mut older = self.copies()?;
+        older.retain(|copy| *copy != newest);
+        let largest = older.iter().max_by_key(|copy| (copy.keys, copy.unix_ms));
         for name in self.noted(COMPLETE)? {
-            if name != newest && Some(name) != largest {
-                self.rename_note(name, COMPLETE, UNFINISHED)?;
+            if name == newest || Some(&name) == largest {
+                continue;
             }
+            // Of a copy that an operator has removed, only the note is left.
+            if older.contains(&name) {
+                report(name);
+            }
+            self.rename_note(name, COMPLETE, UNFINISHED)?;
         }
         self.remove_unfinished()
     }

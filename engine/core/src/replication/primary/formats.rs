@@ -70,13 +70,23 @@ pub(super) struct FormatNotices(VecDeque<String>);
 
 impl FormatNotices {
     /// Logs once which version `replica` needs, if TTLs have required this `format`. That is no warning, because a
-    /// Redis replica does not announce its version, and is usually new enough.
+    /// Redis replica does not announce its version, and is usually new enough. Also logs if it misses idempotent ids.
     pub(super) fn report(&mut self, server: &mut ServerState, replica: &Replica, format: Format) {
         if replica.is_dovetail || replica.wants_snapshot_only {
             return;
         }
         let is_chosen = server.config.persistence.rdb_format == RdbFormat::Redis8;
         let is_valkey = replica.version.is_some();
+        if !is_valkey && !format.has_idempotent_ids() && server.keyspace.has_idempotent_ids() {
+            let line = format!(
+                "Replica {} does not get the idempotent IDs of streams from this snapshot ({}). If it runs Redis 8.8 or \
+                 later, set rdb-format redis88 before its full resync",
+                replica_name(server, replica.conn),
+                format.magic()
+            );
+            self.log_once(server, line);
+        }
+
         let (elements, readers) = match format {
             Format::Redis8 if is_valkey || !is_chosen => ("hash fields", "Redis 7.4 or Valkey 9"),
             Format::Redis812 => ("set members", "Redis 8.12"),
@@ -89,6 +99,10 @@ impl FormatNotices {
             replica_name(server, replica.conn),
             format.magic()
         );
+        self.log_once(server, line);
+    }
+
+    fn log_once(&mut self, server: &mut ServerState, line: String) {
         if self.0.contains(&line) {
             return;
         }

@@ -9,13 +9,14 @@ use crate::rdb::error::{RdbError, RdbErrorKind, StepResult};
 use crate::rdb::foreign::unreadable;
 use crate::rdb::input::{Buffered, Input};
 use crate::rdb::module::read_block;
+use crate::rdb::values::stream::{ActiveTimes, producers};
 use crate::rdb::values::{
-    DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string, stream::producers,
+    DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string,
 };
+use crate::rdb::{ACTIVE_TIMES_FIELD, Format, Origin, PRODUCERS_FIELD, opcodes, value_types};
 use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC};
-use crate::rdb::{Origin, PRODUCERS_FIELD, opcodes, value_types};
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue};
-use crate::value::stream::Producers;
+use crate::value::stream::{Producers, Stream};
 use dovetail_base::crc64::Crc64;
 use dovetail_config::RdbVersionCheck;
 use std::ops::Range;
@@ -52,8 +53,12 @@ pub(in crate::rdb) struct Decoder {
     start: Option<u64>,
     expire_time: Option<u64>,
     usage: Option<Usage>,
-    /// The ids of idempotent XADDs from the last auxiliary field. They belong to the next key, if it is a stream.
+    /// The ids of idempotent XADDs from the last auxiliary field. They belong to the next stream.
     producers: Option<Box<Producers>>,
+    /// Like `producers`, for the active times of consumers.
+    active_times: Vec<ActiveTimes>,
+    /// Whether a stream so far has had idempotent ids, or settings for them.
+    has_idempotent_ids: bool,
     current_key: Option<CurrentKey>,
     /// The value of the current key, as far as it has been read.
     partial: Option<PartialValue>,
@@ -75,6 +80,8 @@ impl Decoder {
             expire_time: None,
             usage: None,
             producers: None,
+            active_times: Vec::new(),
+            has_idempotent_ids: false,
             current_key: None,
             partial: None,
         }
@@ -91,8 +98,12 @@ impl Decoder {
             self.data.batch.clear();
         }
         let step = self.next_step(input);
+        let is_valkey = self.context.dialect == Dialect::Valkey;
+        let reads = |format: &Format| !is_valkey && self.version >= format.version();
         self.data.origin = Origin {
-            is_valkey: self.context.dialect == Dialect::Valkey,
+            is_valkey,
+            format_with_ids: [Format::Redis88, Format::Redis86].into_iter().find(reads),
+            has_idempotent_ids: self.has_idempotent_ids,
             listpacks: input.listpack_form,
         };
         self.is_batch_lent = matches!(step, Ok(EventKind::Keys));
@@ -259,18 +270,15 @@ impl Decoder {
     #[inline]
     fn finish_key(&mut self, mut built: BuiltValue, end: u64) {
         let key = self.current_key.take().expect("a value follows its key");
+        if let Some(stream) = built.stream_mut() {
+            self.complete_stream(stream);
+        }
+
         let batch = &mut self.data.batch;
         debug_assert!(
             key.name.end <= batch.bytes.len(),
             "the bytes of the key were dropped with those of its value"
         );
-
-        // A stream's idempotent ids may have come before its key, in an auxiliary field.
-        if let Some(producers) = self.producers.take()
-            && let Some(stream) = built.stream_mut()
-        {
-            stream.set_producers(*producers);
-        }
 
         let body = match built.body {
             BuiltBody::Int(number) => BatchBody::Int(number),
@@ -287,6 +295,18 @@ impl Decoder {
             kind: key.kind,
             file_bytes: end - key.start,
         });
+    }
+
+    /// Adds what auxiliary fields before its key have said about `stream`.
+    #[cold]
+    fn complete_stream(&mut self, stream: &mut Stream) {
+        if let Some(producers) = self.producers.take() {
+            stream.set_producers(*producers);
+        }
+        self.has_idempotent_ids |= stream.producers().is_some();
+        for times in self.active_times.drain(..) {
+            times.apply(stream);
+        }
     }
 
     /// Drops the current key, because its collection is empty.
@@ -319,10 +339,11 @@ impl Decoder {
             opcodes::AUX => {
                 input.string()?.clone_into(&mut data.name);
                 input.string()?.clone_into(&mut data.value);
-                if data.name != PRODUCERS_FIELD {
-                    return Ok(Some(EventKind::Aux));
+                match data.name.as_slice() {
+                    PRODUCERS_FIELD => self.producers = read_producers(&data.value)?,
+                    ACTIVE_TIMES_FIELD => self.active_times = read_active_times(&data.value)?,
+                    _ => return Ok(Some(EventKind::Aux)),
                 }
-                self.producers = read_producers(&data.value)?;
                 None
             }
             opcodes::FUNCTION => {
@@ -384,6 +405,16 @@ fn read_producers(field: &[u8]) -> StepResult<Option<Box<Producers>>> {
         return Err(RdbErrorKind::TrailingBytes);
     }
     Ok(producers.map(Box::new))
+}
+
+/// Decodes the auxiliary field that holds the active times of a stream's consumers.
+fn read_active_times(field: &[u8]) -> StepResult<Vec<ActiveTimes>> {
+    let mut input = Buffered::of_known_len(field, field.len());
+    let mut groups = Vec::new();
+    while input.offset() < field.len() as u64 {
+        groups.push(ActiveTimes::read(&mut input)?);
+    }
+    Ok(groups)
 }
 
 /// Converts an expire time in unix milliseconds: -1 means none, and a time before 1970 becomes 0.

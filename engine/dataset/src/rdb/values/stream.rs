@@ -143,6 +143,36 @@ pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Prod
     Ok(if is_default { None } else { Some(producers) })
 }
 
+/// The active times of the consumers of a group, from the auxiliary field before their stream.
+#[derive(Debug)]
+pub(in crate::rdb) struct ActiveTimes {
+    group: Vec<u8>,
+    consumers: Vec<(Vec<u8>, Option<u64>)>,
+}
+
+impl ActiveTimes {
+    pub(in crate::rdb) fn read(input: &mut Input<'_>) -> StepResult<Self> {
+        let group = input.string()?.to_vec();
+        let mut consumers = Vec::new();
+        for _ in 0..input.length()? {
+            consumers.push((input.string()?.to_vec(), time(input)?));
+        }
+        Ok(Self { group, consumers })
+    }
+
+    /// Gives the times to those of the consumers that `stream` has.
+    pub(in crate::rdb) fn apply(self, stream: &mut Stream) {
+        let Some(mut group) = stream.groups_mut().get_mut(&self.group) else {
+            return;
+        };
+        for (name, active_ms) in self.consumers {
+            if let Some(number) = group.find_consumer(&name) {
+                group.consumer_mut(number).active_ms = active_ms;
+            }
+        }
+    }
+}
+
 /// The number in `range` that is closest to `value`.
 fn within(value: u64, range: RangeInclusive<u32>) -> u32 {
     let value = u32::try_from(value).unwrap_or(u32::MAX);

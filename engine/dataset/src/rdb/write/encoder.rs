@@ -56,6 +56,7 @@ impl Encoder<'_> {
     pub(super) fn key_head(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) {
         if entry.tag() == TAG_STREAM && !self.format.has_idempotent_ids() {
             self.producers_field(entry);
+            self.active_times_field(entry);
         }
         if let Some(expire_time) = entry.expire_time() {
             let expire_time = i64::try_from(expire_time).unwrap_or(i64::MAX);

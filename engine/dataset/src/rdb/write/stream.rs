@@ -2,7 +2,7 @@
 
 use super::parts::PART_BYTES;
 use super::{Encoder, WriteOptions, Writer};
-use crate::rdb::PRODUCERS_FIELD;
+use crate::rdb::{ACTIVE_TIMES_FIELD, PRODUCERS_FIELD};
 use crate::value::Value;
 use crate::value::stream::{Consumer, Group, Producers, Retention, Stream, StreamId};
 use crate::value::write_position::{GroupPart, StreamPart};
@@ -18,6 +18,12 @@ pub(in crate::rdb) fn producers_to_save(entry: EntryRef<'_, Value>) -> Option<&P
         .filter(|producers| producers.matter(entry.now_ms()))
 }
 
+/// The consumers whose active time differs from their seen time, which a loader takes if a snapshot has no other.
+pub(in crate::rdb) fn idle_consumers(group: &Group) -> impl Iterator<Item = &Consumer> {
+    let consumers = group.consumers().map(|(_, consumer)| consumer);
+    consumers.filter(|consumer| consumer.active_ms != Some(consumer.seen_ms))
+}
+
 impl Encoder<'_> {
     /// Writes the ids of a stream's idempotent XADDs as an auxiliary field before its key. A server that does not
     /// know the field skips it, and loads the stream without these ids.
@@ -27,6 +33,34 @@ impl Encoder<'_> {
             field.encoder().producers(producers, entry.now_ms());
             field.encoder().flush();
             self.aux(PRODUCERS_FIELD, field.sink());
+        }
+    }
+
+    /// If the format lacks the active times of consumers, writes them as an auxiliary field before the key of their stream.
+    pub(super) fn active_times_field(&mut self, entry: EntryRef<'_, Value>) {
+        let Body::Object(Value::Stream(stream)) = entry.body() else {
+            return;
+        };
+        let has_times = |(_, group): &(_, &Group)| idle_consumers(group).next().is_some();
+        let mut groups = stream.groups().iter().filter(has_times).peekable();
+        if self.format.has_consumer_activity() || groups.peek().is_none() {
+            return;
+        }
+
+        let mut field = Writer::new(Vec::new(), WriteOptions::PLAIN);
+        for (name, group) in groups {
+            field.encoder().active_times(name, group);
+        }
+        field.encoder().flush();
+        self.aux(ACTIVE_TIMES_FIELD, field.sink());
+    }
+
+    fn active_times(&mut self, name: &[u8], group: &Group) {
+        self.text(name);
+        self.length(idle_consumers(group).count() as u64);
+        for consumer in idle_consumers(group) {
+            self.text(&consumer.name);
+            self.time(consumer.active_ms);
         }
     }
 

@@ -16,9 +16,10 @@ pub(in crate::replication) use hold::{
     AofHold, await_return, can_use_aof, hold_aof, is_held_for_replica,
 };
 
-use super::replicas::{Stage, SyncCommand};
+use super::replicas::{Replica, Stage, SyncCommand};
 use super::resync::{accept_partial_resync, queue_full_resync, replica_name};
 use super::send::{drop_replica, note_overrun};
+use crate::replication::Replication;
 use crate::server_state::ServerState;
 use cursor::{Cursor, SLICE_BYTES, Slice};
 use dovetail_base::ConnId;
@@ -150,13 +151,32 @@ fn give_up(server: &mut ServerState, id: ConnId, why: &str) {
     }
 }
 
-/// Tells the persistence backend how many bytes of replaced files to keep. Without a stream, no replica can use any.
+impl Replication {
+    /// Whether a replica is in a resync or a repair, and so reads the backlog on disk or may have to. One that is online gets
+    /// its changes from memory, however far behind it is.
+    pub(crate) fn has_reader_of_disk_backlog(&self) -> bool {
+        let is_syncing = |row: &Replica| {
+            !row.wants_snapshot_only
+                && (row.stage != Stage::Online || !row.keys_to_restate.is_empty())
+        };
+        // A member plans its repair before it asks for a resync.
+        let is_member = |row: &Replica| row.ballot.is_some();
+        self.aof_hold.is_some()
+            || self.replicas.servers().any(is_syncing)
+            || self.replicas.in_handshake().any(is_member)
+    }
+}
+
+/// Tells the persistence backend how many bytes of replaced files to keep. Without a stream, no replica can use any. An erasure
+/// overrides the needs of absent replicas.
 pub(in crate::replication) fn limit_kept_files(server: &mut ServerState) {
     if server.is_loading() {
         return;
     }
 
-    let bytes = if server.replication.has_stream() {
+    let is_erased =
+        server.persistence.erases_backlog() && !server.replication.has_reader_of_disk_backlog();
+    let bytes = if server.replication.has_stream() && !is_erased {
         server.config.replication.repl_backlog_disk_size
     } else {
         0
