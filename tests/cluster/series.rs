@@ -130,8 +130,14 @@ fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
 
     first.say("ACL SETUSER ann on nopass +@all -psync ~s1*")?;
     client.expect("AUTH ann x", "+OK\r\n")?;
+    let refusal = client.say(ALL)?;
+    ensure!(refusal.text().starts_with("NOPERM the filter"), "{refusal}");
+    first.say("ACL SETUSER ann ~s*")?;
     let found = client.say(ALL)?;
-    ensure!(found.elements().len() == 11, "{found}");
+    ensure!(found.elements().len() == SERIES, "{found}");
+    // The series `{s7}sum` is on another shard.
+    let refusal = client.say("TS.MGET FILTER kind=sum")?;
+    ensure!(refusal.text().starts_with("NOPERM the filter"), "{refusal}");
     let direct = client.say("TS._SHARD 0 0 2 TS.QUERYINDEX kind=heat")?;
     ensure!(direct.text().starts_with("NOPERM"), "{direct}");
 
@@ -139,6 +145,48 @@ fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
     let reply = first.client()?.say(ALL)?;
     ensure!(reply.text().contains("permission for all keys"), "{reply}");
     Ok(())
+}
+
+#[test]
+fn a_caching_client_is_told_not_to_keep_the_series_of_another_shard() -> Result<()> {
+    let cluster = three_shards()?;
+    let mut client = cluster.members[0].server()?.client_resp3()?;
+    client.expect("CLIENT TRACKING ON", "+OK\r\n")?;
+    ensure!(!client.say("TS.MGET FILTER kind=sum")?.is_error());
+    let message = client.read()?.encode();
+    ensure!(message == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$7\r\n{s7}sum\r\n");
+    Ok(())
+}
+
+#[test]
+fn a_source_takes_no_samples_while_a_migration_separates_it_from_its_destination() -> Result<()> {
+    let cluster = three_shards()?;
+    let slot = cluster.members[0].say("CLUSTER KEYSLOT s7")?.integer();
+    let slot = u16::try_from(slot.context("a slot")?)?;
+    let owner = cluster.owner_of(slot)?;
+    let (from, to) = (&cluster.members[owner], &cluster.members[(owner + 1) % 3]);
+    to.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()?))?;
+    from.say(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id()?))?;
+    let port = to.server()?.port();
+    let migrate = |key: &str| from.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"));
+
+    migrate("{s7}sum")?;
+    for line in [
+        "TS.ADD s7 100 1",
+        "TS.MADD s7 100 1",
+        "TS.INCRBY s7 1",
+        "TS.DEL s7 - +",
+    ] {
+        let reply = from.client()?.say(line)?;
+        ensure!(reply.text().starts_with("TRYAGAIN"), "{line}: {reply}");
+    }
+
+    migrate("s7")?;
+    let mut client = to.client()?;
+    client.expect("ASKING", "+OK\r\n")?;
+    client.expect("TS.ADD s7 100 1", ":100\r\n")?;
+    client.expect("ASKING", "+OK\r\n")?;
+    client.expect("TS.GET {s7}sum", "*2\r\n:0\r\n+2\r\n")
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use std::sync::OnceLock;
 
+use crate::generate::is_blank_bound;
 use crate::scores;
 use crate::setup::Setup;
 use crate::value::Value;
@@ -45,6 +46,8 @@ enum Change {
 }
 
 const CONVERSIONS: &str = "the two servers change the encoding of a collection at other moments";
+const BLANK_BOUNDS: &str =
+    "the oracle parses a bound as 0 if it has no number, or begins with a NUL";
 
 /// All intended differences.
 pub const DIFFERENCES: &[Difference] = &[
@@ -127,50 +130,50 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         command: "ZRANGEBYSCORE",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
         command: "ZREVRANGEBYSCORE",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
         command: "ZCOUNT",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
         command: "ZREMRANGEBYSCORE",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
         command: "ZRANGE",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
         command: "ZRANGESTORE",
-        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
+        reason: BLANK_BOUNDS,
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_nul,
+            when: has_odd_bound,
         },
     },
     Difference {
@@ -429,9 +432,10 @@ fn has_odd_cursor(args: &[Vec<u8>]) -> bool {
         .is_some_and(|word| word.is_empty() || !word.iter().all(u8::is_ascii_digit))
 }
 
-/// Whether a word contains a NUL.
-fn has_nul(args: &[Vec<u8>]) -> bool {
-    args.iter().any(|word| word.contains(&0))
+/// Whether a word contains a NUL, or would be a bound without a number.
+fn has_odd_bound(args: &[Vec<u8>]) -> bool {
+    args.iter()
+        .any(|word| word.contains(&0) || is_blank_bound(word))
 }
 
 /// Whether CLIENT LIST has a filter twice, or an id that is not a positive number.

@@ -30,6 +30,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         remove: with_sorted_names,
     },
     ModuleDifference {
+        commands: "CMS.QUERY",
+        reason: "the module returns a counter that has overflowed as if it were the estimate",
+        remove: with_overflows_as_errors,
+    },
+    ModuleDifference {
         commands: "TOPK.LIST",
         reason: "items with equal counts have no fixed order",
         remove: with_sorted_items,
@@ -82,6 +87,15 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
     },
 ];
 
+/// The commands for which the module takes a key of another type for an empty filter. Dovetail returns an error.
+const LOOKUPS: [&str; 5] = [
+    "BF.EXISTS",
+    "BF.MEXISTS",
+    "CF.EXISTS",
+    "CF.MEXISTS",
+    "CF.COUNT",
+];
+
 /// The keyspace events that the modules also send if a command has changed nothing: for an empty array, for a refused
 /// sample, and for a range without samples. Dovetail sends them only for changes.
 const EVENTS_WITHOUT_CHANGE: [&str; 3] = ["json.arrpop", "ts.add", "ts.del"];
@@ -112,6 +126,9 @@ pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     let name = name.to_ascii_uppercase();
     if name == b"VSIM" {
         return has_close_scores(subject, oracle);
+    }
+    if LOOKUPS.iter().any(|lookup| lookup.as_bytes() == name) && subject.is_error() {
+        return subject.text().starts_with("WRONGTYPE") && finds_nothing(oracle);
     }
     let rows = MODULE_DIFFERENCES
         .iter()
@@ -148,6 +165,24 @@ fn has_close_scores(ours: &Value, theirs: &Value) -> bool {
             })
         }
         _ => ours == theirs,
+    }
+}
+
+/// Whether the reply to one of the [`LOOKUPS`] says that the filter has none of the items.
+fn finds_nothing(reply: &Value) -> bool {
+    match reply {
+        Value::Array(items) => items.iter().all(finds_nothing),
+        _ => matches!(reply, Value::Integer(0) | Value::Boolean(false)),
+    }
+}
+
+fn with_overflows_as_errors(reply: Value) -> Value {
+    match reply {
+        Value::Array(items) => {
+            Value::Array(items.into_iter().map(with_overflows_as_errors).collect())
+        }
+        Value::Integer(0xffff_ffff) => Value::Error(b"CMS: QUERY overflow".to_vec()),
+        other => other,
     }
 }
 

@@ -8,6 +8,7 @@ mod changes;
 mod copies;
 mod json;
 mod real_modules;
+mod replayed;
 mod representations;
 mod rights;
 mod series;

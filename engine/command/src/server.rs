@@ -5,8 +5,8 @@ use crate::module::shards::{Shard, SlotSet};
 use crate::paged::StreamedReply;
 use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
-use dovetail_base::{ConnId, DbIndex, Now};
-use dovetail_dataset::keyspace::{Key, Keyspace, Lane};
+use dovetail_base::{ConnId, Now};
+use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::OwnedArgs;
 use std::rc::Rc;
@@ -51,8 +51,9 @@ pub trait Server {
     fn is_in_script(&self) -> bool;
     /// Whether a connection has turned on client-side caching.
     fn is_tracking(&self, conn: ConnId) -> bool;
-    /// For client-side caching: notes that a connection has read a key that its request does not name.
-    fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>);
+    /// For client-side caching: invalidates `key` right after the reply of the running command, so that the client does not
+    /// keep it. For a reply that can change although `key` does not.
+    fn forbid_caching(&mut self, conn: ConnId, key: &[u8]);
 
     /// Makes the running command wait, once its handler has ended.
     fn wait(&mut self, wait: Wait) -> Waiting;
@@ -96,6 +97,8 @@ pub trait Server {
 
     /// Whether this server is a node of a cluster.
     fn is_cluster_node(&self) -> bool;
+    /// Whether the slot of `key` is migrating key by key, from this node or to it.
+    fn is_migrating(&self, key: &[u8]) -> bool;
     /// Counts the running command as one that a cluster would refuse.
     fn count_incompatible(&mut self);
     /// All shards, in the order of their names.

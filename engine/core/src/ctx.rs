@@ -19,6 +19,7 @@ use crate::stats::Stats;
 use crate::tracking::Tracking;
 use crate::transaction::Multi;
 use dovetail_acl::User;
+use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_cluster::{ClusterBus, ClusterView};
 use dovetail_command::continuation::Continuations;
@@ -28,7 +29,7 @@ use dovetail_command::spec::Run;
 use dovetail_command::{
     CmdError, Ctx, Group, Outcome, Propagation, Server, SnapshotAuthor, Spec, Wait, Waiting, rows,
 };
-use dovetail_dataset::keyspace::{Key, Keyspace, Lane};
+use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_lua::Scripts;
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
@@ -237,13 +238,9 @@ impl Server for Subsystems<'_> {
         self.clients.has_flag(conn, SessionFlags::TRACKING)
     }
 
-    fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>) {
-        if self
-            .tracking
-            .get(conn)
-            .is_some_and(|client| client.is_reading())
-        {
-            self.tracking.note_read(conn, db, key);
+    fn forbid_caching(&mut self, conn: ConnId, key: &[u8]) {
+        if let Some(client) = self.tracking.get_mut(conn) {
+            client.forbid_caching(key);
         }
     }
 
@@ -333,6 +330,13 @@ impl Server for Subsystems<'_> {
 
     fn is_cluster_node(&self) -> bool {
         self.cluster.is_some()
+    }
+
+    fn is_migrating(&self, key: &[u8]) -> bool {
+        self.cluster_view().is_some_and(|view| {
+            let mut open = [&view.migrating, &view.importing].into_iter();
+            open.any(|slots| !slots.is_empty() && slots.contains_key(&slot_of(key)))
+        })
     }
 
     fn count_incompatible(&mut self) {

@@ -5,16 +5,19 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::modules::MODULE_TAG;
-use super::rows::Family::Arrays;
+use super::rows::Family::{Arrays, ModuleExtras};
 use super::rows::{Row, valid};
 
-/// ARINFO is left out: it describes the structure.
+/// ARINFO is left out: it describes the structure. Redis drops the elements behind a hole when it resizes a ring, which Dovetail
+/// refuses. So only a ring without holes is compared in all sizes.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     valid(Arrays, 8, "ARSET {ar.key} {ar.index} (<{ar.value}>|^({ar.value}))"),
     valid(Arrays, 6, "ARMSET {ar.key} <{ar.index} {ar.value}>"),
     valid(Arrays, 5, "ARINSERT {ar.key} <{ar.value}>"),
-    valid(Arrays, 3, "ARRING {ar.key} (1|3|20|20|70|5000|0|x) <{ar.value}>"),
+    valid(Arrays, 1, "ARRING {ar.key} (1|0|x) <{ar.value}>"),
+    valid(Arrays, 3, "ARRING {own.ring} (1|3|20|20|70|5000) <{ar.value}>; ARLASTITEMS {own.ring} 100"),
+    valid(ModuleExtras, 2, "ARRING {ar.key} (3|20|70|5000) <{ar.value}>"),
     valid(Arrays, 2, "ARSEEK {ar.key} ({ar.index}|0|18446744073709551615)"),
     valid(Arrays, 3, "ARDEL {ar.key} <{ar.index}>"),
     valid(Arrays, 1, "ARDELRANGE {ar.key} {ar.index} {ar.index} [{ar.index} {ar.index}|1]"),

@@ -49,10 +49,11 @@ const ATTRIBUTES: &[&str] = &[
     r#"{ "cast": {"year": 1}, "year": 2.01e3, "tags": [], "genre": null, "seen": true }"#, r#"{"seen":false,"genre":"a\"b"}"#,
 ];
 
+/// No filter has an `or` of different attributes, or compares a text with 0: there Redis omits or invents matches.
 #[rustfmt::skip]
 const FILTERS: &[&str] = &[
-    "1", ".year", ".year > 1960", ".year % 2 == 0 and not .seen", ".year - 2 ** 3 * 2 <= 1968", ".genre == 'drama' || .year < 1960",
-    ".genre in ['drama', 5]", "'a' in .genre", "'a' in .tags", ".genre != null", "!(.genre == 0)", ".seen", ".cast", ".tags",
+    "1", ".year", ".year > 1960", ".year % 2 == 0 and not .seen", ".year - 2 ** 3 * 2 <= 1968", ".genre == 'drama' || .genre == 5",
+    ".genre in ['drama', 5]", "'a' in .genre", "'a' in .tags", ".genre != null", "!(.genre == 5)", ".seen", ".cast", ".tags",
 ];
 
 /// A word for the slot `vec.name`; `None` if there is no such slot.

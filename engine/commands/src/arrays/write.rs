@@ -6,7 +6,7 @@ use dovetail_command::collections::{finish_removal, notify_write};
 use dovetail_command::rows::{DELETE, FAST_GROW, FAST_WRITE, GROW, UPDATE};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Edited, EventClasses, Stored};
-use dovetail_dataset::value::array::{Array, Limits};
+use dovetail_dataset::value::array::{Array, Limits, index_before};
 use dovetail_dataset::value::{TAG_ARRAY, Value};
 use dovetail_memory::{Lookup, NewBody};
 use dovetail_resp::Args;
@@ -177,7 +177,13 @@ fn arring(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     // `None` if the ring is resized, which moves all its elements.
     let mut first_written = None;
+    let is_replayed = ctx.replays_records();
     write(ctx, args, "arring", |array, limits| {
+        if !is_replayed && hole_hides_elements(array, size) {
+            return refuse(
+                "ERR resizing the ring would drop the elements behind a hole; fill the hole or delete them first",
+            );
+        }
         first_written = array.fits_ring(size).then_some(array.cursor % size);
         array.fit_to_ring(size, limits);
         for value in args.iter_from(3) {
@@ -193,6 +199,24 @@ fn arring(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         describe(ctx, args, written.take(args.len() - 3));
     }
     Ok(())
+}
+
+/// Whether [`Array::fit_to_ring`] would drop elements that are among the `size` newest indexes, because a hole comes before them.
+fn hole_hides_elements(array: &Array, size: u64) -> bool {
+    if array.fits_ring(size) {
+        return false;
+    }
+    let end = array.end();
+    let newest = array.newest() % end;
+    let len = size.min(end);
+
+    let oldest = index_before(newest, len - 1, end);
+    let elements = if oldest <= newest {
+        array.count_in(oldest, newest)
+    } else {
+        array.count_in(oldest, end - 1) + array.count_in(0, newest)
+    };
+    (0..elements as u64).any(|age| array.get(index_before(newest, age, end)).is_none())
 }
 
 /// Replies: 1, or 0 if the key does not exist.

@@ -168,6 +168,14 @@ fn a_reply_that_depends_on_unnamed_keys_must_not_be_kept() {
 }
 
 #[test]
+fn in_broadcast_mode_a_reply_that_depends_on_unnamed_keys_must_not_be_kept_either() {
+    let (mut rig, client, _) = rig_and_clients("on BCAST");
+    assert_eq!(rig.run(client, &["SORT_RO l"]), "*0\r\n");
+    let told = format!("*0\r\n{}", changed(&["l"]));
+    assert_eq!(rig.run(client, &["SORT_RO l BY w_*"]), told);
+}
+
+#[test]
 fn acknowledged_entries_change_a_stream_for_those_who_have_seen_them() {
     let (mut rig, client, writer) = rig_and_clients("on");
     rig.run(writer, &["XADD s 1-1 a b", "XGROUP CREATE s g 0"]);

@@ -65,11 +65,19 @@ pub(crate) fn prefetch_read_key(ctx: &ServerCtx<'_>, command: CommandId, args: &
 /// Remembers the keys of a command that has just run, if the client may cache their values. Call
 /// this before another command can change them.
 pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
-    let client = ctx.server.tracking.get(ctx.conn);
-    let Some(client) = client.filter(|client| client.is_reading()) else {
+    let client = ctx.server.tracking.get_mut(ctx.conn);
+    let Some(client) = client.filter(|client| client.may_cache()) else {
         return;
     };
     let no_loop = client.options.no_loop;
+    let is_reading = client.is_reading();
+
+    if !client.uncacheable.is_empty() {
+        let names = std::mem::take(&mut client.uncacheable);
+        let db = ctx.db;
+        let keys: Vec<_> = names.iter().map(|name| ChangedKey { db, name }).collect();
+        invalidate_keys(ctx, &[ctx.conn], &keys);
+    }
 
     let row = ctx.commands.row(command);
     if row.flags.intersects(Flags::SKIP_MONITOR) {
@@ -86,11 +94,16 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
 
     // The index of the command's single key; 0 unless it has exactly one at a fixed position.
     if row.only_key > 0 {
-        note_read_key(ctx, args.get(usize::from(row.only_key)));
+        if is_reading {
+            note_read_key(ctx, args.get(usize::from(row.only_key)));
+        }
         return;
     }
 
     let reads_others = reads_unnamed_keys(row.spec, args);
+    if !is_reading && !reads_others {
+        return;
+    }
     for key_arg in keys_of(row.spec, args).unwrap_or_default() {
         let shows_data = key_arg.flags.intersects(KeyFlags::ACCESS);
         if !(caches_all_keys || shows_data) || key_arg.flags.intersects(KeyFlags::NOT_KEY) {

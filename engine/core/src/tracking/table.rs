@@ -76,6 +76,8 @@ pub(crate) struct CachingClient {
     prefixes: BTreeSet<Box<[u8]>>,
     /// The databases of the keys that it has read.
     dbs: Vec<DbIndex>,
+    /// The keys to invalidate right after the reply of its running command.
+    pub(super) uncacheable: Vec<Box<[u8]>>,
 }
 
 impl CachingClient {
@@ -108,6 +110,18 @@ impl CachingClient {
             Mode::OptIn => self.has_exception(),
             Mode::OptOut => !self.has_exception(),
             Mode::Broadcast => false,
+        }
+    }
+
+    /// Whether the client may keep the reply to its current request.
+    pub(super) fn may_cache(&self) -> bool {
+        self.is_broadcast() || self.is_reading()
+    }
+
+    /// Notes that the reply to the running command can change although `key` does not.
+    pub(crate) fn forbid_caching(&mut self, key: &[u8]) {
+        if self.may_cache() {
+            self.uncacheable.push(key.into());
         }
     }
 
@@ -209,6 +223,7 @@ impl Tracking {
             number: take_number(by_number, client_id, conn),
             prefixes: BTreeSet::new(),
             dbs: Vec::new(),
+            uncacheable: Vec::new(),
         });
         debug_assert_eq!(
             client.is_broadcast(),

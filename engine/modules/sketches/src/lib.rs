@@ -8,9 +8,10 @@ mod table;
 
 use counters::{count_min, tdigest, top_k};
 use dovetail_command::collections::notify_write;
+use dovetail_command::options::is;
 use dovetail_command::{Ctx, Module};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
-use dovetail_resp::Reply;
+use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ModuleValue;
 use filters::{bloom, cuckoo};
 
@@ -46,6 +47,20 @@ fn put(
 ) {
     let stored = ctx.keyspace.db(ctx.db).put_module(key, value, expire_time);
     notify_write(ctx, key, stored, EventClasses::MODULE, event);
+}
+
+/// Whether the arguments from the index `from` on are all options, none of them twice. `known` has each keyword with the number of
+/// its values. Redis ignores other arguments and propagates them, so a replayed command always passes.
+fn has_only_options(ctx: &Ctx<'_>, args: &Args<'_>, from: usize, known: &[(&str, usize)]) -> bool {
+    let mut unused = known.to_vec();
+    let mut at = from;
+    while let Some(arg) = args.try_get(at) {
+        let Some(index) = unused.iter().position(|(keyword, _)| is(arg, keyword)) else {
+            return ctx.replays_records();
+        };
+        at += 1 + unused.swap_remove(index).1;
+    }
+    true
 }
 
 /// Writes `fields` of an INFO command, without the header of the map. The names are simple strings.

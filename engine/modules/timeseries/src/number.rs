@@ -8,11 +8,11 @@ use dovetail_resp::Reply;
 /// Whole numbers from this size on (2^52) have an exponent in RESP2, unless they need all their digits.
 const PLAIN_WHOLE_MAX: u64 = 1 << 52;
 
-/// Parses the value of a sample: `nan`, or a finite number in the syntax of JSON. As in Redis, whatever follows the
-/// number is ignored.
-pub(crate) fn parse_value(arg: &[u8]) -> Option<f64> {
+/// Parses the value of a sample, `nan` or a finite number in the syntax of JSON, at the beginning of `arg`. Also returns the
+/// text that follows it.
+pub(crate) fn parse_value(arg: &[u8]) -> Option<(f64, &[u8])> {
     if arg.eq_ignore_ascii_case(b"nan") {
-        return Some(f64::NAN);
+        return Some((f64::NAN, &[]));
     }
 
     let end_of_digits = |start: usize| {
@@ -37,7 +37,7 @@ pub(crate) fn parse_value(arg: &[u8]) -> Option<f64> {
     }
 
     let value: f64 = std::str::from_utf8(&arg[..end]).ok()?.parse().ok()?;
-    value.is_finite().then_some(value)
+    value.is_finite().then_some((value, &arg[end..]))
 }
 
 /// A buffer in which the reply for one sample is put together.
@@ -216,13 +216,17 @@ mod tests {
 
     #[test]
     fn a_value_begins_with_a_json_number() {
-        for (arg, value) in [
-            ("-1.5e+2", -150.0),
-            ("1abc", 1.0),
-            ("0x10", 0.0),
-            ("1e-400", 0.0),
+        for (arg, value, rest) in [
+            ("-1.5e+2", -150.0, ""),
+            ("21,5", 21.0, ",5"),
+            ("0x10", 0.0, "x10"),
+            ("1e-400", 0.0, ""),
         ] {
-            assert_eq!(parse_value(arg.as_bytes()), Some(value), "{arg}");
+            assert_eq!(
+                parse_value(arg.as_bytes()),
+                Some((value, rest.as_bytes())),
+                "{arg}"
+            );
         }
         for arg in ["", "-", "+5", ".5", "5.", "01", "1e", "1e+", "inf", "1e309"] {
             assert_eq!(parse_value(arg.as_bytes()), None, "{arg}");

@@ -14,6 +14,7 @@ mod tables;
 mod testing;
 
 use dovetail_command::collections::{notify_key_miss, read};
+use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
@@ -38,12 +39,23 @@ fn read_existing(
 fn read_any(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    answer: impl FnOnce(Option<Entry<'_>>, &mut Reply<'_>),
-) {
+    answer: impl FnOnce(Option<Entry<'_>>, &mut Reply<'_>) -> Outcome,
+) -> Outcome {
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
-    answer(entry, &mut ctx.reply);
+    answer(entry, &mut ctx.reply)?;
     if entry.is_none() {
         notify_key_miss(ctx, &key);
+    }
+    Ok(())
+}
+
+/// Fails unless a client's `arg` is one of the `keywords`. Redis looks only at the first letters, and so takes the item `ivan` for
+/// ITEMS. It propagates such a command as it is, so a replayed one always passes.
+fn check_keyword(ctx: &Ctx<'_>, arg: &[u8], keywords: &[&str]) -> Outcome {
+    if keywords.iter().any(|keyword| is(arg, keyword)) || ctx.replays_records() {
+        Ok(())
+    } else {
+        Err(UNKNOWN_ARGUMENT)
     }
 }

@@ -5,7 +5,8 @@
 
 use super::arguments::{after, error, option, parse_span};
 use super::create::{create_for_sample, parse_policy};
-use super::links::{Links, update_destinations};
+use super::links::{Links, check_destinations_are_here, update_destinations};
+use super::options::{self, Values};
 use super::pages::{self, await_for_deletion, await_for_samples};
 use super::{NO_KEY, edit_series, peek_series};
 use crate::chunk::Sample;
@@ -24,6 +25,9 @@ use std::collections::BTreeMap;
 const NOT_A_SERIES: CmdError = CmdError::Conflict("ERR TSDB: the key is not a TSDB key");
 const NOT_THE_NEWEST: CmdError = CmdError::Conflict(
     "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
+);
+const INCOMPLETE_BUCKET: CmdError = CmdError::Conflict(
+    "ERR TSDB: a compaction rule cannot compute the bucket of this timestamp again, because it begins before the retention period",
 );
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +50,12 @@ fn parse_sample_time(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64, CmdError> {
 
 /// Parses the timestamp at argument `at`, and the value after it.
 fn parse_sample(ctx: &Ctx<'_>, args: &Args<'_>, at: usize) -> Result<Sample, CmdError> {
-    let value = parse_value(args.get(at + 1)).ok_or_else(|| error("invalid value"))?;
+    let value = match parse_value(args.get(at + 1)) {
+        Some((value, [])) => value,
+        // Redis ignores what follows the number, and propagates it.
+        Some((value, _)) if ctx.replays_records() => value,
+        _ => return Err(error("invalid value")),
+    };
     let time = parse_sample_time(ctx, args.get(at))?;
     Ok(Sample { time, value })
 }
@@ -77,8 +86,12 @@ fn add_sample(
     let default = ctx.config.timeseries.duplicate_policy;
     let mut updates = Vec::new();
 
-    // Also returns true if IGNORE has dropped the sample although the series may be the destination of a rule.
-    let mut add = |series: &mut Series, may_ignore: bool| {
+    let is_replayed = ctx.replays_records();
+
+    // Two cases depend on which links are valid, and that can only be looked up once the series is no longer borrowed. With
+    // `may_ignore`, this also returns true if IGNORE has dropped the sample although the series may be the destination of a
+    // rule. With `guards_buckets`, it fails if any rule would lose samples.
+    let mut add = |series: &mut Series, may_ignore: bool, guards_buckets: bool| {
         let own = policy.or(series.policy);
         let policy = own.unwrap_or(default);
         let mut added = Added {
@@ -96,6 +109,9 @@ fn add_sample(
         // A change among the stored samples makes each rule compute its bucket again. Check that
         // this fits the work budget; 0 is the number of samples that the command adds before.
         if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
+            if guards_buckets && loses_samples(series, series.rules.iter(), sample.time) {
+                return Err(INCOMPLETE_BUCKET);
+            }
             let budget = Budget::new(limits);
             budget.add_input(series.input());
             budget.spend(series.change_steps(sample.time, 0))?;
@@ -108,16 +124,35 @@ fn add_sample(
         Ok::<_, CmdError>((added, false))
     };
 
-    let (mut added, may_be_destination) =
-        match edit_series(ctx.keyspace.db(ctx.db), key, |series| add(series, true)) {
-            Ok(result) => result?,
-            Err(error) if error == NO_KEY => return Ok(None),
-            Err(_) => return Err(NOT_A_SERIES),
-        };
-    // IGNORE does not apply to the destination of a rule.
-    if may_be_destination && Links::of(ctx).is_destination(key.bytes) {
-        added = edit_series(ctx.keyspace.db(ctx.db), key, |series| add(series, false))??.0;
-    }
+    let db = ctx.keyspace.db(ctx.db);
+    let added = match edit_series(db, key, |series| add(series, true, !is_replayed)) {
+        Ok(Ok((added, false))) => Some(added),
+        // IGNORE does not apply to the destination of a rule.
+        Ok(Ok((added, true))) => (!Links::of(ctx).is_destination(key.bytes)).then_some(added),
+        Ok(Err(error)) if error == INCOMPLETE_BUCKET => {
+            let series = peek_series(ctx.keyspace.peek_db(ctx.db), key)?;
+            if loses_samples(
+                series,
+                Links::of(ctx).rules_of(key.bytes, series),
+                sample.time,
+            ) {
+                return Err(error);
+            }
+            None
+        }
+        Ok(Err(error)) => return Err(error),
+        Err(error) if error == NO_KEY => return Ok(None),
+        Err(_) => return Err(NOT_A_SERIES),
+    };
+    let added = match added {
+        Some(added) => added,
+        None => {
+            edit_series(ctx.keyspace.db(ctx.db), key, |series| {
+                add(series, false, false)
+            })??
+            .0
+        }
+    };
 
     if added.has_changed {
         ctx.keyspace.db(ctx.db).changed(key.bytes);
@@ -126,6 +161,17 @@ fn add_sample(
         update_destinations(ctx, key, updates);
     }
     Ok(Some(added))
+}
+
+/// Whether a change at `time`, which is within the retention of `series`, makes one of the `rules` compute a bucket again that
+/// begins before the retention. The new value would lack the older samples.
+fn loses_samples<'r>(
+    series: &Series,
+    mut rules: impl Iterator<Item = &'r Rule>,
+    time: u64,
+) -> bool {
+    let oldest = series.visible().oldest_time();
+    time >= oldest && rules.any(|rule| rule.aggregation.bucket_of(time).start < oldest)
 }
 
 /// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two arguments after the
@@ -151,8 +197,9 @@ fn propagate_add(
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let sample = parse_sample(ctx, args, 2)?;
-    let options: Vec<&[u8]> = args.iter_from(4).collect();
+    let options = options::of_write(ctx, args, 4, &[("ON_DUPLICATE", Values::Exactly(1))])?;
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
+    check_destinations_are_here(ctx, key.bytes)?;
     await_for_samples(ctx, &[(key.bytes, sample.time)])?;
 
     let limits = ctx.limits();
@@ -187,6 +234,11 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     if ctx.replays_records() && (1..args.len()).step_by(3).any(is_opaque) {
         return Err(NOT_A_SERIES);
+    }
+    if ctx.server.is_cluster_node() {
+        for name in args.iter_from(1).step_by(3) {
+            check_destinations_are_here(ctx, name)?;
+        }
     }
     charge_samples(ctx, args)?;
     // With tiering, fetch the cold chunks first: after a wait, the command runs again from its
@@ -307,7 +359,7 @@ pub(super) fn increase(
     name: &'static str,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
-    let options = args.iter_from(3).collect::<Vec<_>>();
+    let options = options::of_write(ctx, args, 3, &[("TIMESTAMP", Values::Exactly(1))])?;
     let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
         Ok(series) => Some(series.samples.newest().unwrap_or_default()),
         Err(why) if why == NO_KEY => None,
@@ -327,13 +379,17 @@ pub(super) fn increase(
     if before.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value").into_conflict());
     }
+    let value = before.value + sign * step;
+    if !value.is_finite() && !ctx.replays_records() {
+        return Err(error("the result would not be a finite number"));
+    }
+    check_destinations_are_here(ctx, key.bytes)?;
     // Fetch any cold chunks before the first change: after a wait, the command runs again.
     await_for_samples(ctx, &[(key.bytes, time)])?;
 
     if newest.is_none() {
         create_for_sample(ctx, &key, &options)?;
     }
-    let value = before.value + sign * step;
     let sample = Sample { time, value };
     let limits = ctx.limits();
     let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), limits)?;
@@ -352,6 +408,8 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let (from, to) = parse_span(args.get(2), args.get(3))?;
     let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
+
+    check_destinations_are_here(ctx, key.bytes)?;
 
     // A bucket that begins before the retention cannot be computed anew.
     let oldest = series.visible().oldest_time();

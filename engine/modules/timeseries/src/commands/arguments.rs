@@ -1,7 +1,7 @@
 //! Reads the arguments that several commands share: timestamps, aggregations and the options of a range.
 //!
-//! As in Redis, an option is found by searching for its keyword. So options may come in any order, the first of two
-//! equal ones counts, and unknown arguments are ignored.
+//! As in Redis, an option is found by searching for its keyword. So options may come in any order.
+//! `options` refuses the requests in which that search would miss something.
 
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::range::{Bucketing, Query, SampleFilter, TIME_MAX};

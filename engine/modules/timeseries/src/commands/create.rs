@@ -3,8 +3,8 @@
 //! The AOF and the replicas get each new series as a TS.CREATE that names all settings, because their own defaults
 //! may differ.
 
-use super::arguments::{Argv, after, error, integer_at, option, unparsable};
-use super::{edit_series, links};
+use super::arguments::{Argv, after, error, integer_at, option, position, unparsable};
+use super::{edit_series, links, options, peek_series};
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::labels::{Label, Labels};
 use crate::samples::Samples;
@@ -30,11 +30,17 @@ struct Settings<'w> {
 }
 
 impl<'w> Settings<'w> {
-    /// All arguments after LABELS are labels. As in Redis, an option among them also counts as an option: some client
-    /// libraries send IGNORE there.
+    /// Parses the result of [`options::of_write`].
     fn parse(ctx: &Ctx<'_>, argv: Argv<'w>) -> Result<Self, CmdError> {
+        let labels = option(argv, "LABELS", parse_labels)?;
+        // In a replayed command, an option among the labels also counts as an option, as it did where the command ran first.
+        let argv = match position(argv, "LABELS") {
+            Some(at) if !ctx.replays_records() => &argv[..at],
+            _ => argv,
+        };
+
         Ok(Self {
-            labels: option(argv, "LABELS", parse_labels)?,
+            labels,
             retention: option(argv, "RETENTION", parse_retention)?,
             chunk_size: option(argv, "CHUNK_SIZE", parse_chunk_size)?,
             encoding: match after(argv, "ENCODING") {
@@ -112,7 +118,7 @@ pub(super) fn parse_policy(argv: Argv<'_>) -> Result<DuplicatePolicy, CmdError> 
     choose(arg).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
 }
 
-/// Parses pairs of a name and a value. An odd argument at the end is ignored.
+/// Parses pairs of a name and a value. Only a replayed command can have an odd argument at the end, which is ignored.
 fn parse_labels(argv: Argv<'_>) -> Result<Vec<Label<'_>>, CmdError> {
     let label = |&[name, value]: &[_; 2]| {
         let (name, value): Label<'_> = (name, value);
@@ -153,7 +159,7 @@ fn parse_ignore(argv: Argv<'_>) -> Result<Ignore, CmdError> {
 
 pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let argv = args.iter_from(2).collect::<Vec<_>>();
+    let argv = options::of_write(ctx, args, 2, &[])?;
     let settings = Settings::parse(ctx, &argv)?;
     if ctx.keyspace.peek_db(ctx.db).peek(&key).is_some() {
         return Err(error("key already exists").into_conflict());
@@ -166,13 +172,22 @@ pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let argv = args.iter_from(2).collect::<Vec<_>>();
+    let argv = options::of_write(ctx, args, 2, &[])?;
     let settings = Settings::parse(ctx, &argv)?;
+    let encoding = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?
+        .samples
+        .encoding();
+    if settings.encoding.is_some_and(|wanted| wanted != encoding) && !ctx.replays_records() {
+        return Err(error("the encoding of a series cannot be changed"));
+    }
+
     let db = ctx.keyspace.db(ctx.db);
     edit_series(db, &key, |series| settings.apply(series))?;
     if settings.labels.is_some() {
         db.index_labels(&key);
     }
+    // The options may have followed the labels, where a replica would also take them for labels.
+    ctx.propagate_as(&[&[args.get(0), key.bytes], argv.as_slice()].concat());
     module::changed(ctx, &key, "ts.alter");
     ctx.reply.ok();
     Ok(())

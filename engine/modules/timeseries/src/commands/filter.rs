@@ -152,8 +152,9 @@ impl<'w> Filter<'w> {
     }
 }
 
-/// Leaves out the `matches` that the client's user may not read. An error would tell the user that they exist, and which
-/// labels they have.
-pub(super) fn retain_readable(ctx: &Ctx<'_>, db: DbIndex, matches: &mut Vec<Match<'_>>) {
+/// Leaves out the `matches` that the client's user may not read. Returns whether it may read all.
+pub(super) fn retain_readable(ctx: &Ctx<'_>, db: DbIndex, matches: &mut Vec<Match<'_>>) -> bool {
+    let len = matches.len();
     matches.retain(|(name, _)| ctx.may_use_keys(db, |user| user.allows_key(name, KeyAccess::READ)));
+    matches.len() == len
 }

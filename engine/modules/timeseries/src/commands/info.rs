@@ -1,7 +1,7 @@
 //! TS.INFO.
 
 use super::by_label::{begin_pair, begin_pairs, reply_labels};
-use super::read_series;
+use super::{forbid_caching_if_linked, read_series};
 use crate::chunk::Chunk;
 use crate::rule::Rule;
 use crate::samples::{Order, Samples};
@@ -25,6 +25,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(1);
     let is_debug = args.try_get(2).is_some_and(|arg| is(arg, "DEBUG"));
     let default_policy = ctx.config.timeseries.duplicate_policy;
+    forbid_caching_if_linked(ctx, name);
     read_series(ctx, name, &|series, links, reply| {
         let samples = &series.samples;
         let oldest = series.visible().oldest_time();

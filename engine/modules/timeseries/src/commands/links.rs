@@ -13,7 +13,7 @@ use crate::series::{Series, Updates};
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_command::options::is;
-use dovetail_command::{Ctx, Outcome};
+use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
 use dovetail_resp::Args;
 
@@ -84,6 +84,22 @@ impl<'k> Links<'k> {
     ) -> Visible<'s> {
         let rule = has_latest.then(|| self.rule_into(name, series)).flatten();
         series.visible().with_latest(rule.and_then(Rule::latest))
+    }
+}
+
+/// Fails if a key-by-key migration may have separated the series at `source` from a destination, which would miss its updates.
+#[inline]
+pub(super) fn check_destinations_are_here(ctx: &Ctx<'_>, source: &[u8]) -> Outcome {
+    if !ctx.server.is_migrating(source) || ctx.replays_records() {
+        return Ok(());
+    }
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let is_away = |rule: &Rule| db.peek(&ctx.key(&rule.destination)).is_none();
+    match hot_series(db, &ctx.key(source)) {
+        Some(series) if series.rules.iter().any(is_away) => Err(CmdError::fixed(
+            "TRYAGAIN The slot is migrating, and the destination of a compaction rule is not on this node",
+        )),
+        _ => Ok(()),
     }
 }
 

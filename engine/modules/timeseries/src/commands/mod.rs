@@ -8,6 +8,7 @@ mod filter;
 mod follow;
 mod info;
 mod links;
+mod options;
 mod pages;
 mod read;
 
@@ -229,4 +230,15 @@ fn read_series(
         return Err(NO_KEY);
     };
     reply(boxed(entry).ok_or(WRONG_TYPE)?, links, &mut ctx.reply)
+}
+
+/// Tells a caching client not to keep the reply if the series at `name` is one end of a rule. Call it if the reply shows the
+/// other end, whose changes do not invalidate this key.
+fn forbid_caching_if_linked(ctx: &mut Ctx<'_>, name: &[u8]) {
+    let is_linked = |series: &Series| series.source.is_some() || !series.rules.is_empty();
+    if ctx.server.is_tracking(ctx.conn)
+        && hot_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name)).is_some_and(is_linked)
+    {
+        ctx.server.forbid_caching(ctx.conn, name);
+    }
 }

@@ -2,8 +2,9 @@
 
 use super::arguments::{error, parse_query, position};
 use super::links::Links;
+use super::options::Checked;
 use super::pages::{self, await_for_query, check_reads};
-use super::{peek_series, read_series};
+use super::{forbid_caching_if_linked, peek_series, read_series};
 use crate::chunk::Sample;
 use crate::number::{reply_samples, reply_value};
 use crate::pages::ColdReads;
@@ -89,6 +90,9 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
     }
+    if args.len() == 3 {
+        forbid_caching_if_linked(ctx, args.get(1));
+    }
     read_series(ctx, args.get(1), &|series, links, reply| {
         if args.try_get(2).is_some_and(|arg| !is(arg, "LATEST")) {
             return Err(error("wrong 3rd argument"));
@@ -112,14 +116,21 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
         await_for_query(ctx, &[args.get(1)], &query)?;
     }
 
+    let has_latest = position(&argv, "LATEST").is_some();
+    if has_latest {
+        forbid_caching_if_linked(ctx, args.get(1));
+    }
+
     let budget = ctx.budget(args);
     // `cold` reads the chunks that are still on disk and remembers a failure, which `check_reads`
     // turns into an error at the end. The partial reply is then taken back.
     let cold = ColdReads::new(ctx.keyspace.tier());
     read_series(ctx, args.get(1), &|series, links, reply| {
         let query = parse_query(&argv, 1, order, command)?;
-        let visible = links.visible(args.get(1), series, position(&argv, "LATEST").is_some());
-        let visible = visible.reading(&cold);
+        Checked::of_range(&argv[2..], 1, &[])?;
+        let visible = links
+            .visible(args.get(1), series, has_latest)
+            .reading(&cold);
         let start = reply.buf.mark();
         match query.aggregators_of(0) {
             [] => reply_selected(reply, &query, visible),
@@ -151,7 +162,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let (names, options) = argv.split_at(keys);
     let query = parse_query(options, keys, order, ctx.command_name())?;
-    let has_latest = position(options, "LATEST").is_some();
+    let has_latest = Checked::of_range(&options[2..], keys, &[])?.has("LATEST");
     await_for_query(ctx, names, &query)?;
 
     // `cold` reads the chunks that are still on disk; `check_reads` reports its failures.
@@ -163,6 +174,9 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     for (index, name) in names.iter().enumerate() {
         // This counts the access, and refuses a missing key.
         read_series(ctx, name, &|_, _, _| Ok(()))?;
+        if has_latest {
+            forbid_caching_if_linked(ctx, name);
+        }
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name))?;
         let visible = Links::of(ctx)
             .visible(name, series, has_latest)

@@ -16,7 +16,7 @@ use dovetail_resp::{Args, Reply};
 
 const COUNT_DEFAULT: usize = 10;
 const EF_DEFAULT: usize = 100;
-/// Without FILTER-EF, a search with a filter visits this many elements for each wanted result.
+/// Without FILTER-EF, a search with a filter visits this many elements for each wanted result before it compares all.
 const EFFORT_PER_RESULT: usize = 100;
 
 /// The options of VSIM.
@@ -134,10 +134,18 @@ impl<'a> Query<'a> {
             // that pass the filter, and `ef` is the size of the candidate list.
             let usual = count.saturating_mul(EFFORT_PER_RESULT);
             let effort = self.effort.unwrap_or(usual);
-            let filter = self.filter.is_some().then_some(Filter { accepts, effort });
+            let filter = self.filter.is_some().then_some(Filter {
+                accepts: &mut *accepts,
+                effort,
+            });
             let ef = self.ef.unwrap_or(EF_DEFAULT);
             set.graph().search(vector, count, ef, filter)
         };
+
+        // A short reply says that there are no more matches, which the graph cannot tell.
+        if found.len() < count.min(set.len()) && !self.is_exact && self.effort.is_none() {
+            found = set.graph().search_exactly(vector, count, accepts);
+        }
 
         if matcher.is_some_and(|matcher| matcher.is_exhausted()) {
             return Err(OverBudget::Steps.into());

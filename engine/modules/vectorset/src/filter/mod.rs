@@ -78,16 +78,14 @@ pub(crate) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// Whether the expression is true for `attributes`. It is false as a whole if it names an attribute that is
-    /// missing or is an object, and after the work is used up.
+    /// Whether the expression is true for `attributes`. False if it is unknown, and after the work is used up.
     pub(crate) fn matches(&mut self, attributes: &'a [u8]) -> bool {
         if self.is_exhausted() {
             return false;
         }
         let earned = (INSTRUCTION_WORK + attributes.len()).saturating_mul(INSTRUCTIONS_PER_ELEMENT);
         self.work.0 = self.work.0.saturating_add(earned);
-        self.evaluate(attributes)
-            .is_some_and(|value| value.is_true())
+        self.evaluate(attributes).and_then(Value::truth) == Some(true)
     }
 
     /// Whether the work is used up, so that some answers of [`Self::matches`] were wrong.
@@ -95,8 +93,7 @@ impl<'a> Matcher<'a> {
         self.work.0 == 0
     }
 
-    /// Runs the instructions, which are in postfix order. Returns `None` if an attribute is unusable or the
-    /// work is used up.
+    /// Runs the instructions, which are in postfix order. Returns `None` if the work is used up.
     fn evaluate(&mut self, attributes: &'a [u8]) -> Option<Value<'a>> {
         let Self {
             instructions,
@@ -109,8 +106,10 @@ impl<'a> Matcher<'a> {
             let value = match instruction {
                 Instruction::Constant(value) => *value,
                 Instruction::List(items) => Value::List(items),
-                Instruction::Attribute(name) => json::member(attributes, name, work)?,
-                Instruction::Not => Value::from(!stack.pop()?.is_true()),
+                Instruction::Attribute(name) => {
+                    json::member(attributes, name, work).unwrap_or(Value::Unknown)
+                }
+                Instruction::Not => Value::from(stack.pop()?.truth().map(|truth| !truth)),
                 Instruction::Binary(operator) => {
                     let right = stack.pop()?;
                     let left = stack.pop()?;

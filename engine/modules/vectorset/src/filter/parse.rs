@@ -215,17 +215,25 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// Reads a text. A quote after a backslash does not end it; as in Redis, the backslash stays a part of the text.
+    /// Reads a text. It may have the escape sequences of JSON, and `\'`.
     fn quoted(&mut self, quote: u8) -> Result<Value<'t>, Invalid<'t>> {
         self.rest = &self.rest[1..];
         let mut is_escaped = false;
         let text = self.take_while(|_, byte| {
-            let is_part = is_escaped || byte != quote;
+            let is_part = if is_escaped {
+                b"\"'\\/bfnrtu".contains(&byte)
+            } else {
+                byte != quote
+            };
             is_escaped = !is_escaped && byte == b'\\';
             is_part
         });
-        self.rest = self.rest.get(1..).ok_or(self.error())?;
-        Ok(Value::Text(text))
+        self.rest = self.rest.strip_prefix(&[quote]).ok_or(self.error())?;
+        Ok(if text.contains(&b'\\') {
+            Value::Escaped(text)
+        } else {
+            Value::Text(text)
+        })
     }
 
     /// Reads the rest of a list after its opening bracket.

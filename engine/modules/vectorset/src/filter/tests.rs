@@ -38,19 +38,42 @@ fn operators_bind_as_in_redis() {
 }
 
 #[test]
-fn values_of_any_type_are_numbers_and_truths() {
+fn any_value_is_a_truth_but_only_numerals_are_numbers() {
     assert_all(
         true,
-        ".n; .s; .t; .l; .el; .ll; '0'; []; !.nil; !.e; .a-b==7; .last==-2; .nil==null; .n!=null; null<1",
+        ".n; .s; .t; .l; .el; .ll; '0'; []; !.nil; !.e; .a-b==7; .last==-2; .nil==null; .n!=null",
     );
     assert_all(
         true,
-        ".f==5; .g==0; .s==0; .l==0; ' 5'==5; '0x10'==16; '10'>'9'; .s=='abc'; 'a'+1==1",
+        ".f==5; .s!=0; ' 5'==5; '0x10'==16; '10'>'9'; .s=='abc'; .f+1==6",
     );
     assert_all(
         false,
-        ".z; .e; .u; .nil; .nil==0; .e==null; .g==5; '5'=='5.0'; '5 '==5; .s=='ABC'; 'a'<'b'",
+        ".z; .e; .u; .nil; .nil==0; .e==null; .g==5; '5'=='5.0'; '5 '==5; .s=='ABC'",
     );
+    assert_all(
+        false,
+        ".g==0; .s==0; .e==0; .l==0; .l=='y'; .s in [0]; 0 in ['a']",
+    );
+    assert_all(false, "null<1; .s<1; !(.s<1); .s+1==1; .s+1!=1");
+}
+
+#[test]
+fn texts_that_are_no_numbers_are_ordered_by_their_bytes() {
+    assert_all(
+        true,
+        "'a'<'b'; '2024-05-01'>'2024-01-31'; .s>='abc'; .s<='abc'; .e<'a'",
+    );
+    assert_all(false, "'b'<='a'; '2024-05-01'<='2024-01-31'; .s>'abc'");
+}
+
+#[test]
+fn a_text_has_the_escape_sequences_of_json() {
+    assert_all(
+        true,
+        r#".q=="a\"\\\n"; .q in ["a\"\\\n"]; '\n' in .q; 'a\'b'=="a'b"; '\u0061bc'==.s"#,
+    );
+    assert!(Expression::parse(br"'C:\dir'").is_err());
 }
 
 #[test]
@@ -61,13 +84,24 @@ fn in_finds_items_and_parts_of_texts() {
     );
     assert_all(
         false,
-        r#"2 in .l; 1 in .ll; 5 in .f; 5 in 5; 1 in []; null in [0]; '\n' in .q; 'a\'b'=="a'b""#,
+        r#"2 in .l; 1 in .ll; 5 in .f; 5 in 5; 1 in []; null in [0]"#,
     );
 }
 
 #[test]
-fn a_missing_attribute_fails_the_whole_expression() {
-    assert_all(false, "1 or .missing; not .missing; .o; !.o; .n-1==4; .");
+fn a_missing_attribute_is_unknown_and_matters_only_if_the_rest_does_not_decide() {
+    assert_all(
+        true,
+        "1 or .missing; .missing==1 or .n==5; not (.missing and 0); .o or .t",
+    );
+    assert_all(
+        false,
+        "0 or .missing; not (0 or .missing); 1 and .missing; not (1 and .missing)",
+    );
+    assert_all(
+        false,
+        "not .missing; .missing!=1; not (.missing in [1]); .o; !.o; .n-1==4; .",
+    );
 }
 
 #[test]
@@ -79,7 +113,7 @@ fn attributes_are_read_up_to_the_wanted_one() {
     let invalid = r#"x;[{"a":1}];{a:1};{"b":foo,"a":1};{"b":1 "a":1};{"b":,"a":1};{"b":[},"a":1};{"a":truex};{"a":1-};
         {"a":"x;{"a":"\;{"a":[1,]};{"a":[1 2]};{"a":[1};{"a":[[1,]]};{"a":[1,{}]};{"a":"#;
     for attributes in invalid.split(';') {
-        assert!(!matches(".a or 1", attributes), "{attributes}");
+        assert!(!matches(".a or !.a", attributes), "{attributes}");
     }
 }
 

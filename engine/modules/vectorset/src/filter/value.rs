@@ -1,12 +1,15 @@
-//! The values of a filter, and its operators. As in Redis, any value can be used as a number, so no operator fails.
+//! The values of a filter, and its operators. No operator fails: as in SQL, a result can be unknown.
 
 use super::{Work, json};
 use dovetail_base::double::parse_bound;
 use std::borrow::Cow;
+use std::cmp::Ordering;
 
 /// A constant, an attribute, or a result. True and false are the numbers 1 and 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Value<'a> {
+    /// An attribute that is missing or cannot be read, or a result that depends on one or makes no sense.
+    Unknown,
     Null,
     Number(f64),
     Text(&'a [u8]),
@@ -22,8 +25,8 @@ pub(super) enum Value<'a> {
 #[derive(Debug, Default)]
 pub(super) struct List<'t> {
     numbers: Vec<f64>,
-    texts: Vec<&'t [u8]>,
-    /// The texts as numbers, for the comparison with a value that is no text.
+    texts: Vec<Cow<'t, [u8]>>,
+    /// The numbers that the texts spell, for the comparison with a value that is no text.
     texts_as_numbers: Vec<f64>,
 }
 
@@ -32,33 +35,37 @@ impl<'t> List<'t> {
     pub(super) fn new(items: &[Value<'t>]) -> Self {
         let mut list = Self::default();
         for item in items {
-            if let Value::Text(text) = item {
+            if let Some(text) = item.text() {
                 list.texts.push(text);
-                list.texts_as_numbers.push(item.number());
+                list.texts_as_numbers.extend(item.number());
             } else {
-                list.numbers.push(item.number());
+                list.numbers.extend(item.number());
             }
         }
 
         list.texts.sort();
-        for numbers in [&mut list.numbers, &mut list.texts_as_numbers] {
-            // NaN equals nothing.
-            numbers.retain(|number| !number.is_nan());
-            numbers.sort_by(f64::total_cmp);
-        }
+        list.numbers.sort_by(f64::total_cmp);
+        list.texts_as_numbers.sort_by(f64::total_cmp);
         list
     }
 
     /// Whether `value` [equals](Value::equals) an item.
     fn contains(&self, value: Value<'_>) -> bool {
         let is_among = |numbers: &[f64]| {
-            let number = value.number();
-            numbers.get(numbers.partition_point(|item| *item < number)) == Some(&number)
+            value.number().is_some_and(|number| {
+                numbers.get(numbers.partition_point(|item| *item < number)) == Some(&number)
+            })
         };
         match value.text() {
-            Some(text) if self.texts.binary_search(&&*text).is_ok() => true,
+            Some(text)
+                if self
+                    .texts
+                    .binary_search_by(|item| (**item).cmp(&text))
+                    .is_ok() =>
+            {
+                true
+            }
             Some(_) => !self.numbers.is_empty() && is_among(&self.numbers),
-            None if matches!(value, Value::Null) => false,
             None => is_among(&self.numbers) || is_among(&self.texts_as_numbers),
         }
     }
@@ -70,14 +77,21 @@ impl From<bool> for Value<'_> {
     }
 }
 
+impl From<Option<bool>> for Value<'_> {
+    fn from(truth: Option<bool>) -> Self {
+        truth.map_or(Self::Unknown, Self::from)
+    }
+}
+
 impl<'a> Value<'a> {
-    /// All values are true but null, 0 and the empty text.
-    pub(super) fn is_true(self) -> bool {
+    /// All values are true but null, 0 and the empty text. `None` for [`Self::Unknown`].
+    pub(super) fn truth(self) -> Option<bool> {
         match self {
-            Self::Null => false,
-            Self::Number(number) => number != 0.0,
-            Self::Text(text) => !text.is_empty(),
-            Self::Escaped(_) | Self::List(_) | Self::Array(_) => true,
+            Self::Unknown => None,
+            Self::Null => Some(false),
+            Self::Number(number) => Some(number != 0.0),
+            Self::Text(text) => Some(!text.is_empty()),
+            Self::Escaped(_) | Self::List(_) | Self::Array(_) => Some(true),
         }
     }
 
@@ -97,26 +111,30 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The number, or the one that a text spells; otherwise 0.
-    fn number(self) -> f64 {
+    /// The number, or the one that a text spells.
+    fn number(self) -> Option<f64> {
         match self {
-            Self::Number(number) => number,
-            _ => self
-                .text()
-                .and_then(|text| parse_bound(&text))
-                .unwrap_or(0.0),
+            Self::Number(number) => Some(number),
+            _ => parse_bound(&self.text().filter(|text| !text.is_empty())?),
         }
     }
 
-    /// Two texts are compared by their bytes, and null equals only null. All others are compared as numbers.
+    /// Two texts are compared by their bytes, and null equals only null. All others are equal if they are the same number.
     fn equals(self, other: Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
-            (Self::Null, _) | (_, Self::Null) => false,
             _ => match (self.text(), other.text()) {
                 (Some(one), Some(other)) => one == other,
-                _ => self.number() == other.number(),
+                _ => self.order(other) == Some(Ordering::Equal),
             },
+        }
+    }
+
+    /// The order of two numbers, or else that of the bytes of two texts. Other values have none.
+    fn order(self, other: Self) -> Option<Ordering> {
+        match (self.number(), other.number()) {
+            (Some(one), Some(other)) => one.partial_cmp(&other),
+            _ => Some(self.text()?.cmp(&other.text()?)),
         }
     }
 
@@ -183,22 +201,37 @@ impl Operator {
         work: &mut Work,
     ) -> Option<Value<'a>> {
         work.spend(left.len() + right.len())?;
+        // One operand with the truth `decisive` settles the result, even if the other one is unknown.
+        let logic = |decisive: bool| match [left.truth(), right.truth()] {
+            truths if truths.contains(&Some(decisive)) => Value::from(decisive),
+            [Some(_), Some(_)] => Value::from(!decisive),
+            _ => Value::Unknown,
+        };
+        let compare = |holds: fn(Ordering) -> bool| Value::from(left.order(right).map(holds));
+        let compute = |formula: fn(f64, f64) -> f64| match (left.number(), right.number()) {
+            (Some(left), Some(right)) => Value::Number(formula(left, right)),
+            _ => Value::Unknown,
+        };
+
         Some(match self {
-            Self::Or => (left.is_true() || right.is_true()).into(),
-            Self::And => (left.is_true() && right.is_true()).into(),
+            Self::Or => logic(true),
+            Self::And => logic(false),
+            _ if matches!((left, right), (Value::Unknown, _) | (_, Value::Unknown)) => {
+                Value::Unknown
+            }
             Self::Equal => left.equals(right).into(),
             Self::Unequal => (!left.equals(right)).into(),
-            Self::Less => (left.number() < right.number()).into(),
-            Self::AtMost => (left.number() <= right.number()).into(),
-            Self::Greater => (left.number() > right.number()).into(),
-            Self::AtLeast => (left.number() >= right.number()).into(),
+            Self::Less => compare(Ordering::is_lt),
+            Self::AtMost => compare(Ordering::is_le),
+            Self::Greater => compare(Ordering::is_gt),
+            Self::AtLeast => compare(Ordering::is_ge),
             Self::In => left.is_in(right, work)?.into(),
-            Self::Plus => Value::Number(left.number() + right.number()),
-            Self::Minus => Value::Number(left.number() - right.number()),
-            Self::Times => Value::Number(left.number() * right.number()),
-            Self::Divided => Value::Number(left.number() / right.number()),
-            Self::Remainder => Value::Number(left.number() % right.number()),
-            Self::Power => Value::Number(left.number().powf(right.number())),
+            Self::Plus => compute(|left, right| left + right),
+            Self::Minus => compute(|left, right| left - right),
+            Self::Times => compute(|left, right| left * right),
+            Self::Divided => compute(|left, right| left / right),
+            Self::Remainder => compute(|left, right| left % right),
+            Self::Power => compute(f64::powf),
         })
     }
 }

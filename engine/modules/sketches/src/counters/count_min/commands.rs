@@ -130,6 +130,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// Replies: for each item its estimate, or an error if that has reached its maximum and so may be too low.
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &CountMin, reply| {
@@ -138,7 +139,10 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         budget.spend(items.map(|item| sketch.counters.item_steps(item)).sum())?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
-            reply.integer(sketch.estimate(item).into());
+            match sketch.estimate(item) {
+                u32::MAX => reply.error(b"CMS: QUERY overflow"),
+                estimate => reply.integer(estimate.into()),
+            }
         }
         Ok(())
     })

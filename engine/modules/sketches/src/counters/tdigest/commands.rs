@@ -3,16 +3,17 @@
 use super::estimate::whole;
 use super::{Centroid, Digest, Overflow};
 use crate::counters::reserved::{Reserved, edit, peek, read, source, store};
-use crate::reply_fields;
 use crate::table::{Limit, TooLarge};
+use crate::{has_only_options, reply_fields};
 use Estimate::{Double, Integer};
 use dovetail_base::double::parse_score;
-use dovetail_base::number::parse_i64;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_command::budget::Budget;
 use dovetail_command::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
 use dovetail_command::options::is;
 use dovetail_command::rows::{CHANGE, GROW, READ};
 use dovetail_command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::ExpireTime;
 use dovetail_resp::Args;
 
 const SINCE: &str = "2.4.0";
@@ -181,10 +182,9 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `TDIGEST.MERGE destination numkeys source [source ...] [COMPRESSION number] [OVERRIDE]`.
 ///
-/// Like Redis, it ignores unknown arguments if a known option is present. With OVERRIDE, the values and the compression
-/// of the destination are dropped.
+/// With OVERRIDE, the values, the compression and the expire time of the destination are dropped.
 ///
-/// Effects: the destination loses its expire time, as in Redis.
+/// Effects: Redis always drops the expire time, and so does a replayed command. PEXPIREAT follows the command to keep it.
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     // Only checks the type of the destination, before the errors of the arguments.
@@ -201,7 +201,10 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None => None,
     };
     let overrides = find("override").is_some();
-    if args.len() > 3 + count && compression.is_none() && !overrides {
+    let has_no_option = args.len() > 3 + count && compression.is_none() && !overrides;
+    if has_no_option
+        || !has_only_options(ctx, args, 3 + count, &[("compression", 1), ("override", 0)])
+    {
         return Err(error(WRONG_KEYWORD));
     }
 
@@ -227,7 +230,18 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         merged.add(&digest.centroids)?;
     }
 
-    store(ctx, &key, Box::new(merged), "tdigest.merge");
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
+    let kept = entry
+        .and_then(|entry| entry.expire_time())
+        .filter(|_| !overrides && !ctx.replays_records());
+    if let Some(unix_ms) = kept {
+        ctx.propagate_as(&args.iter_from(0).collect::<Vec<_>>());
+        ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(unix_ms).as_bytes()]);
+    }
+
+    let expire_time = kept.map_or(ExpireTime::Clear, ExpireTime::At);
+    crate::put(ctx, &key, Box::new(merged), expire_time, "tdigest.merge");
+    ctx.reply.ok();
     Ok(())
 }
 

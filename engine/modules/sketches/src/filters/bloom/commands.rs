@@ -81,7 +81,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 7 {
         return Err(ctx.arity_error());
     }
-    let request = Request::of_reserve(args)?;
+    let request = Request::of_reserve(ctx, args)?;
     let key = ctx.key(args.get(1));
     check_missing(ctx, &key, EXISTS)?;
     request.create(ctx, &key)?;
@@ -202,17 +202,25 @@ impl<'e> Lookup<'e> {
     }
 }
 
-/// Replies for each item whether the filter may have it. As in Redis, a key of another type has no items.
-fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+/// Replies for each item whether the filter may have it. With `is_array`, the replies are the elements of an array.
+fn reply_found(ctx: &mut Ctx<'_>, args: &Args<'_>, is_array: bool) -> Outcome {
     let as_valkey = acts_as_valkey(ctx);
     read_any(ctx, args, |entry, reply| {
-        let filter = entry.and_then(Lookup::of);
+        let filter = entry.map(|entry| Lookup::of(entry).ok_or(CmdError::WrongType));
+        let filter = filter.transpose()?;
+        if is_array {
+            reply.array(args.len() - 2);
+        }
         for item in args.iter_from(2) {
             let is_found = filter.is_some_and(|filter| filter.contains(item));
             reply_flag(reply, is_found, as_valkey);
         }
-    });
-    Ok(())
+        Ok(())
+    })
+}
+
+fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    reply_found(ctx, args, false)
 }
 
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -221,8 +229,7 @@ fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     budget.add_items(args.len() - 2);
     budget.spend(steps * (args.len() - 2) as u64)?;
-    ctx.reply.array(args.len() - 2);
-    exists(ctx, args)
+    reply_found(ctx, args, true)
 }
 
 /// Replies: the next cursor and a chunk; at the end 0 and an empty string.

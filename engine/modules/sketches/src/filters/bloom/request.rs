@@ -4,7 +4,8 @@ use super::Shape;
 use super::redis::RedisBloom;
 use super::valkey::{FIXED_SEED, Growth, Seed, ValkeyBloom};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
-use crate::filters::{BAD_CAPACITY, NOT_FOUND, UNKNOWN_ARGUMENT, stored};
+use crate::filters::{BAD_CAPACITY, NOT_FOUND, UNKNOWN_ARGUMENT, check_keyword, stored};
+use crate::has_only_options;
 use crate::table::TooLarge;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_command::options::is;
@@ -20,6 +21,18 @@ pub(super) const OVER_VALKEY_LIMIT: CmdError =
     CmdError::fixed("ERR operation exceeds bloom object memory limit");
 /// The expansion that Redis saves for a filter that does not grow.
 const UNUSED_EXPANSION: u32 = 2;
+
+const INSERT_KEYWORDS: [&str; 9] = [
+    "items",
+    "capacity",
+    "error",
+    "expansion",
+    "nocreate",
+    "nonscaling",
+    "tightening",
+    "seed",
+    "validatescaleto",
+];
 
 /// The error for an item or a new filter that was refused.
 pub(super) fn refusal(reason: Refused, format: BloomFormat) -> CmdError {
@@ -70,8 +83,8 @@ fn positive<T: TryFrom<i64>>(number: i64) -> Option<T> {
 }
 
 impl Request {
-    /// Reads the arguments of BF.RESERVE. Like Redis, it ignores unknown arguments.
-    pub(super) fn of_reserve(args: &Args<'_>) -> Result<Self, CmdError> {
+    /// Reads the arguments of BF.RESERVE.
+    pub(super) fn of_reserve(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let error = parse_double(args.get(2)).ok_or(CmdError::fixed("ERR bad error rate"))?;
         let error = fraction(error).ok_or(CmdError::fixed("ERR (0 < error rate range < 1) "))?;
         let capacity = parse_i64(args.get(3)).ok_or(CmdError::fixed("ERR bad capacity"))?;
@@ -96,13 +109,14 @@ impl Request {
             let too_low = CmdError::fixed("ERR expansion should be greater or equal to 1");
             request.expansion = Some(expansion.ok_or(too_low)?);
         }
+
+        if !has_only_options(ctx, args, 4, &[("expansion", 1), ("nonscaling", 0)]) {
+            return Err(UNKNOWN_ARGUMENT);
+        }
         Ok(request)
     }
 
     /// Reads the options of BF.INSERT. Also returns the index of the first item.
-    ///
-    /// Redis tells its options apart by their first letters, and its replicas get them as the client has sent them.
-    /// So this accepts the same abbreviations.
     pub(super) fn of_insert(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Self, usize), CmdError> {
         if args.len() < 4 && !acts_as_valkey(ctx) {
             return Err(ctx.arity_error());
@@ -114,6 +128,7 @@ impl Request {
         let mut is_in_range = true;
         let mut has_items = false;
         while let Some(arg) = options.next() {
+            check_keyword(ctx, arg, &INSERT_KEYWORDS)?;
             let mut value = || options.next().ok_or_else(|| ctx.arity_error());
             let letter = |index: usize| arg.get(index).map_or(0, u8::to_ascii_lowercase);
             match (letter(0), letter(1), letter(2)) {

@@ -6,9 +6,11 @@ use crate::filters::adding::{Items, Origin};
 use crate::filters::chunks::{self, HEADER, Loading};
 use crate::filters::stored::{self, Filter, Open, store, whole};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
-use crate::filters::{BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, read_any, read_existing};
-use crate::reply_fields;
+use crate::filters::{
+    BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, check_keyword, read_any, read_existing,
+};
 use crate::table::{Limit, TooLarge};
+use crate::{has_only_options, reply_fields};
 use dovetail_base::number::parse_i64;
 use dovetail_command::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
 use dovetail_command::options::is;
@@ -195,8 +197,6 @@ fn check_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
 }
 
 /// `CF.RESERVE key capacity [BUCKETSIZE size] [MAXITERATIONS count] [EXPANSION factor]`.
-///
-/// Like Redis, it ignores unknown options, and uses the first of two equal ones.
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
@@ -219,6 +219,14 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ))),
         }
     })?;
+    if !has_only_options(
+        ctx,
+        args,
+        3,
+        &[("bucketsize", 1), ("maxiterations", 1), ("expansion", 1)],
+    ) {
+        return Err(UNKNOWN_ARGUMENT);
+    }
 
     let key = ctx.key(args.get(1));
     check_missing(ctx, &key)?;
@@ -233,14 +241,12 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
 }
 
 /// `CF.INSERT` and `CF.INSERTNX`: `key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]`.
-///
-/// Redis tells the options apart by their first letters, and its replicas get them as the client has sent them. So
-/// this accepts the same abbreviations.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
     let mut options = Options::from(args, 2);
     let mut shape = None;
     let mut if_missing = IfMissing::Create;
     while let Some(arg) = options.next() {
+        check_keyword(ctx, arg, &["items", "nocreate", "capacity"])?;
         match arg.first().map(u8::to_ascii_lowercase) {
             Some(b'i') => break,
             Some(b'n') => if_missing = IfMissing::Fail,
@@ -377,8 +383,7 @@ fn reply_insertion(reply: &mut Reply<'_>, insertion: Insertion, items: &Items<'_
     }
 }
 
-/// Counts the slots that may hold `item`, table by table until the count reaches `enough`. As in Redis, a key of
-/// another type has no items.
+/// Counts the slots that may hold `item`, table by table until the count reaches `enough`.
 fn count_in(entry: Option<Entry<'_>>, item: &[u8], enough: usize) -> usize {
     let Some(filter) = entry.and_then(boxed::<Cuckoo>) else {
         let bytes = entry.and_then(|entry| packed(entry, &TYPE));
@@ -399,14 +404,28 @@ fn peek_large<'c>(ctx: &'c Ctx<'_>, args: &Args<'_>) -> Option<&'c Cuckoo> {
     boxed(ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(1)))?)
 }
 
-/// Replies for each item whether the filter may have it.
-fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+/// Calls `answer` to reply from the filter at argument 1, or from `None` if the key does not exist.
+fn read_filter(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    answer: impl FnOnce(Option<Entry<'_>>, &mut Reply<'_>),
+) -> Outcome {
     read_any(ctx, args, |entry, reply| {
-        for item in args.iter_from(2) {
-            reply.boolean(count_in(entry, item, 1) > 0);
+        if entry
+            .is_some_and(|entry| boxed::<Cuckoo>(entry).is_none() && packed(entry, &TYPE).is_none())
+        {
+            return Err(CmdError::WrongType);
         }
-    });
-    Ok(())
+        answer(entry, reply);
+        Ok(())
+    })
+}
+
+/// Replies: whether the filter may have the item.
+fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    read_filter(ctx, args, |entry, reply| {
+        reply.boolean(count_in(entry, args.get(2), 1) > 0);
+    })
 }
 
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -414,15 +433,18 @@ fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     budget.add_items(args.len() - 2);
     budget.spend(steps * (args.len() - 2) as u64)?;
-    ctx.reply.array(args.len() - 2);
-    exists(ctx, args)
+    read_filter(ctx, args, |entry, reply| {
+        reply.array(args.len() - 2);
+        for item in args.iter_from(2) {
+            reply.boolean(count_in(entry, item, 1) > 0);
+        }
+    })
 }
 
 fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read_any(ctx, args, |entry, reply| {
+    read_filter(ctx, args, |entry, reply| {
         reply.count(count_in(entry, args.get(2), usize::MAX));
-    });
-    Ok(())
+    })
 }
 
 /// Calls `change` with the filter at argument 1. If it returns true, reports the change with the notification `event`.

@@ -109,7 +109,7 @@ fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation) -> SliceRe
         _ => return Err(CmdError::Syntax.into()),
     };
 
-    // A query leaves out what its user may not read. For the user of a node, that would make the result incomplete.
+    // TS.QUERYLABELS leaves out what its user may not read. For the user of a node, that would make the result incomplete.
     let limits = || ctx.user()?.delegated_rules(ctx.command, db);
     if ctx.command_name() == "ts._shard" && limits().is_some() {
         let text = "NOPERM the nodes of a cluster need permission for all keys; see masteruser";
@@ -138,17 +138,17 @@ pub(super) fn coordinate(ctx: &mut Ctx<'_>, query: &LabelQuery<'_>, argv: Argv<'
         Exchange::new(PART, ctx.db, argv.collect())
     });
     match exchange.advance(ctx) {
-        Ok(answers) => merge(&mut ctx.reply, &query.wanted, without_errors(answers)?),
+        Ok(answers) => merge(ctx, &query.wanted, without_errors(answers)?),
         Err(stop) => stop.outcome(ctx, exchange),
     }
 }
 
 /// Merges the `answers` of all shards into the reply for the client.
-fn merge(reply: &mut Reply<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcome {
+fn merge(ctx: &mut Ctx<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcome {
     match wanted {
         Wanted::Keys | Wanted::Labels(_) => {
             let texts = records(answers)?;
-            reply_strings(reply, texts.iter().map(|[text]| text.as_slice()));
+            reply_strings(&mut ctx.reply, texts.iter().map(|[text]| text.as_slice()));
         }
         Wanted::Samples(MultiRange {
             grouping: Some(grouping),
@@ -157,13 +157,17 @@ fn merge(reply: &mut Reply<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcom
         }) => {
             let records = records(answers)?;
             let members: Result<_, _> = records.iter().map(read_member).collect();
-            grouping.reply(reply, members?, *selection);
+            grouping.reply(&mut ctx.reply, members?, *selection);
+            for [key, ..] in &records {
+                ctx.server.forbid_caching(ctx.conn, key);
+            }
         }
         Wanted::Newest { .. } | Wanted::Samples(_) => {
             let entries = records(answers)?;
-            begin_pairs(reply, entries.len());
-            for [_, entry] in &entries {
-                reply.raw(entry);
+            begin_pairs(&mut ctx.reply, entries.len());
+            for [key, entry] in &entries {
+                ctx.reply.raw(entry);
+                ctx.server.forbid_caching(ctx.conn, key);
             }
         }
     }

@@ -2,21 +2,16 @@
 
 use super::super::arguments::{Argv, after, error, position};
 use super::super::filter::Match;
+use super::super::options::{Syntax, Values, count_names};
 use crate::labels::Labels;
 use dovetail_command::budget::Budget;
-use dovetail_command::options::is;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Reply;
 
-/// The keywords that end the list of SELECTED_LABELS.
-const AFTER_SELECTED_LABELS: [&str; 7] = [
-    "EXCLUDEEMPTY",
-    "WITHLABELS",
-    "COUNT",
-    "ALIGN",
-    "AGGREGATION",
-    "FILTER_BY_TS",
-    "FILTER_BY_VALUE",
+/// The options with which a request chooses the labels of the reply.
+pub(super) const LABEL_OPTIONS: [Syntax; 2] = [
+    ("WITHLABELS", Values::Exactly(0)),
+    ("SELECTED_LABELS", Values::Names),
 ];
 
 /// The maximum number of names after SELECTED_LABELS, as in Redis. Each is compared with all labels of each series.
@@ -38,8 +33,7 @@ impl<'w> LabelSelection<'w> {
             None => return Ok(Self::Selected(&[])),
             Some(rest) => rest,
         };
-        let is_keyword = |arg: &[u8]| AFTER_SELECTED_LABELS.iter().any(|keyword| is(arg, keyword));
-        match rest.iter().take_while(|arg| !is_keyword(arg)).count() {
+        match count_names(rest) {
             0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
             len if len > SELECTED_LABELS_MAX => Err(error("reached max size for SELECT_LABELS")),
             _ if shows_all => Err(error("cannot accept WITHLABELS and SELECT_LABELS together")),

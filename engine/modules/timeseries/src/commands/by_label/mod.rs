@@ -13,6 +13,7 @@ pub(super) use entries::{begin_pair, begin_pairs, reply_labels};
 use super::arguments::{Argv, position};
 use super::filter::{Filter, Match, retain_readable};
 use super::links::Links;
+use super::options::{Checked, Values};
 use super::pages::{self, await_for_query, check_reads};
 use super::read::reply_newest;
 use crate::pages::ColdReads;
@@ -24,9 +25,14 @@ use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
-use entries::{LabelSelection, begin_entry};
+use entries::{LABEL_OPTIONS, LabelSelection, begin_entry};
 use range::MultiRange;
 use std::collections::BTreeSet;
+
+/// It names no key, because the user may not know them.
+const UNREADABLE: CmdError = CmdError::fixed(
+    "NOPERM the filter matches time series that this user may not read; use a narrower filter",
+);
 
 /// The handler of all queries by label.
 pub(super) fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -100,11 +106,16 @@ impl<'w> LabelQuery<'w> {
 
     fn parse_mget(ctx: &Ctx<'_>, argv: Argv<'w>) -> Result<Self, CmdError> {
         let at = position(argv, "FILTER").ok_or_else(|| ctx.arity_error())?;
-        let wanted = Wanted::Newest {
-            selection: LabelSelection::parse(&argv[..at])?,
-            has_latest: position(&argv[..at], "LATEST").is_some(),
-        };
+        let selection = LabelSelection::parse(&argv[..at])?;
         let filter = Filter::parse(&argv[at + 1..])?;
+        let checked = Checked::of(
+            &argv[..at],
+            &[&LABEL_OPTIONS, &[("LATEST", Values::Exactly(0))]],
+        )?;
+        let wanted = Wanted::Newest {
+            selection,
+            has_latest: checked.has("LATEST"),
+        };
         Ok(Self { filter, wanted })
     }
 
@@ -125,7 +136,7 @@ impl<'w> LabelQuery<'w> {
         await_for_query(ctx, &names, &range.query)
     }
 
-    /// Replies for the series of this node that the client may read.
+    /// Replies for the series of this node.
     fn run(
         &self,
         ctx: &mut Ctx<'_>,
@@ -134,14 +145,19 @@ impl<'w> LabelQuery<'w> {
         budget: &Budget,
     ) -> Outcome {
         let mut matches = self.filter.find(ctx.keyspace, db, budget)?;
-        retain_readable(ctx, db, &mut matches);
+        // TS.QUERYLABELS is defined as the labels of the series that the user may read.
+        if !retain_readable(ctx, db, &mut matches) && !matches!(self.wanted, Wanted::Labels(_)) {
+            return Err(UNREADABLE);
+        }
 
-        // Reading samples counts as an access, for eviction and for client-side caching.
         if matches!(self.wanted, Wanted::Newest { .. } | Wanted::Samples(_)) {
             for (name, _) in &matches {
-                let key = ctx.keyspace.key(name);
-                ctx.keyspace.peek_db(db).read(&key);
-                ctx.server.track_read(ctx.conn, db, &key);
+                // Reading samples counts as an access, for eviction.
+                ctx.keyspace.peek_db(db).read(&ctx.keyspace.key(name));
+                // Nothing would tell a caching client when another series begins to match.
+                if matches!(recipient, Recipient::Client) {
+                    ctx.server.forbid_caching(ctx.conn, name);
+                }
             }
         }
 

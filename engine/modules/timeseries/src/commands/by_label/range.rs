@@ -3,9 +3,10 @@
 use super::super::arguments::{Argv, error, parse_query, position};
 use super::super::filter::{Filter, Match};
 use super::super::links::Links;
+use super::super::options::{Checked, Values};
 use super::super::read::{reply_selected, reply_table, room_for};
 use super::cluster::{Recipient, send_members};
-use super::entries::{LabelSelection, begin_entry, reply_note};
+use super::entries::{LABEL_OPTIONS, LabelSelection, begin_entry, reply_note};
 use super::grouping::{Grouping, Member};
 use crate::pages::ColdReads;
 use crate::range::{Query, Visible};
@@ -39,7 +40,6 @@ impl<'w> MultiRange<'w> {
         let mut query = parse_query(options, 1, order, ctx.command_name())?;
         let filter_index = filter_index.ok_or_else(|| error("missing FILTER argument"))?;
         let selection = LabelSelection::parse(options)?;
-        let has_latest = position(options, "LATEST").is_some();
         if position(options, "GROUPBY").is_some() {
             return Err(error("GROUPBY should always come after filter"));
         }
@@ -52,7 +52,11 @@ impl<'w> MultiRange<'w> {
         let filter = Filter::parse(filters)?;
         let grouping = Grouping::parse(ctx, grouping, &query)?;
 
-        let excludes_empty = position(options, "EXCLUDEEMPTY").is_some();
+        let [all, selected] = LABEL_OPTIONS;
+        let own = [all, selected, ("EXCLUDEEMPTY", Values::Exactly(0))];
+        let checked = Checked::of_range(&options[2..], 1, &own)?;
+        let has_latest = checked.has("LATEST");
+        let excludes_empty = checked.has("EXCLUDEEMPTY");
         if grouping.is_some() && excludes_empty {
             return Err(error("EXCLUDEEMPTY is not allowed with GROUPBY"));
         }
