@@ -234,6 +234,14 @@ impl Selector {
         }
     }
 
+    /// Whether any key may be written.
+    pub(super) fn writes_any_key(&self) -> bool {
+        match &self.keys {
+            Names::All => true,
+            Names::Matching(rules) => rules.iter().any(|rule| rule.access.writes),
+        }
+    }
+
     /// Whether all keys may be both read and written.
     #[must_use]
     #[inline]

@@ -120,6 +120,15 @@ impl User {
         })
     }
 
+    /// Whether this user may write some keys, and may not read others. If its values shared memory with those, it could test
+    /// guesses about them by the memory that its own take.
+    #[must_use]
+    pub fn is_tenant(&self) -> bool {
+        let reads_all =
+            |selector: &Selector| selector.reads_all_keys() && selector.allows_all_databases();
+        self.selectors.iter().any(Selector::writes_any_key) && !self.selectors.iter().any(reads_all)
+    }
+
     /// The selectors that allow `command` in `db`.
     pub fn selectors_for(&self, command: u16, db: DbIndex) -> impl Iterator<Item = &Selector> {
         let selectors = self.selectors.iter();

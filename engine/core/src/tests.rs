@@ -42,6 +42,7 @@ mod redirects;
 mod replication;
 mod reply_limits;
 mod restored_streams;
+mod scan_cursors;
 mod slices;
 mod slow_replies;
 mod snapshot_loading;

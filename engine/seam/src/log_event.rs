@@ -156,7 +156,6 @@ log_events! {
     SLOTS_NOT_MOVED Warning "slots-not-moved" "A slot migration failed. The slots remain with their original node.";
     MAXMEMORY_LOW Warning "maxmemory-low" "The new `maxmemory` is very low, or below current memory usage.";
     FLUSHED Notice "flushed" "FLUSHALL or FLUSHDB removed keys. The line names the client. A flush without keys has the level `verbose`.";
-    POLICIES_SWAPPED Warning "policies-swapped" "SWAPDB swapped databases with different eviction policies, so their keys now follow the other policy.";
     COMPRESSION_NOTE Notice "compression-note" "The server has trained a dictionary for `value-compression`, and says whether it uses it.";
     TIERED_NOTE Notice "tiered-note" "The cold store was opened, was preserved for the next startup, or has recovered.";
     TIERED_DIR_UNSUITED Warning "tiered-dir-unsuited" "`tiered-dir` is on an in-memory or network file system rather than a local disk.";

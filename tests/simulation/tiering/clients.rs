@@ -235,10 +235,11 @@ impl Clients {
     }
 }
 
-/// The text of `reply` if it is an error because of the disk for cold values, or of memory.
+/// The text of `reply` if it is an error because of the disk for cold values, of memory, or of the eviction policies.
 fn refusal(reply: &Value) -> Option<String> {
     let text = reply.is_error().then(|| reply.text())?;
-    (text.contains("IOERR ") || text.contains("OOM ")).then_some(text)
+    let causes = ["IOERR ", "OOM ", "ERR SWAPDB would"];
+    causes.iter().any(|it| text.contains(it)).then_some(text)
 }
 
 /// Whether a command has left the data as they are, and the twin must not run it.

@@ -362,6 +362,10 @@ impl Life {
                 run.note(&error);
                 let has_reason = if error.contains("IOERR") {
                     run.kind == Kind::Failing
+                } else if error.contains("SWAPDB") {
+                    self.second_policy
+                        .as_ref()
+                        .is_some_and(|second| *second != self.policy)
                 } else {
                     // A script may have fetched values since it began without memory.
                     error.contains("script")

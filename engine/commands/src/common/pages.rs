@@ -2,7 +2,7 @@
 
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_command::options::{is, parse_positive};
-use dovetail_command::scan::parse_cursor;
+use dovetail_command::scan::Cursor;
 use dovetail_dataset::keyspace::cold::{FrozenElements, page_in_if_few};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::draw::Draw;
@@ -102,11 +102,11 @@ pub(crate) fn scanned(args: &Args<'_>, _: usize, value: &mut Value, from: &mut d
     let counts = options.filter(|(name, _)| is(name, "count"));
     let count = counts.filter_map(|(_, count)| parse_u64(count)).max();
     let count = count.unwrap_or(SCAN_COUNT);
-    match (value, parse_cursor(args.get(2))) {
-        (Value::Hash(table) | Value::Set(table), Ok(cursor)) => {
-            table.page_in_scan(cursor, count, from)
+    match (value, Cursor::position_in(args.get(2))) {
+        (Value::Hash(table) | Value::Set(table), Some(position)) => {
+            table.page_in_scan(position, count, from)
         }
-        (Value::Zset(zset), Ok(cursor)) => zset.page_in_scan(cursor, count, from),
+        (Value::Zset(zset), Some(position)) => zset.page_in_scan(position, count, from),
         _ => {}
     }
 }

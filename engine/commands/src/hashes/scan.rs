@@ -7,9 +7,7 @@ use dovetail_command::collections::{read, reply_item};
 use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
-use dovetail_command::scan::{
-    ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
-};
+use dovetail_command::scan::{Cursor, ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
 use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::pieces::Element;
@@ -41,7 +39,7 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = parse_cursor(args.get(2))?;
+    let cursor = Cursor::read(args.get(2), ctx.keyspace)?;
     let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let hash = hash_of(entry)?;
@@ -68,15 +66,15 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 hash.for_each(write_if_matching);
                 0
             }
-            HashRef::Large(table) => options.walk(cursor, 1, |cursor, seen| {
-                table.scan(cursor, &mut |field, value| {
+            HashRef::Large(table) => options.walk(cursor, 1, |position, seen| {
+                table.scan(position, &mut |field, value| {
                     *seen += 1;
                     write_if_matching(Item::Bytes(field), Item::Bytes(value));
                 })
-            }),
-            HashRef::Live(view) => options.walk(cursor, 1, |cursor, seen| {
-                view.scan(cursor, seen, &mut write_if_matching)
-            }),
+            })?,
+            HashRef::Live(view) => options.walk(cursor, 1, |position, seen| {
+                view.scan(position, seen, &mut write_if_matching)
+            })?,
         };
         debug_assert!(
             options.names_only || written % 2 == 0,

@@ -9,9 +9,7 @@ use dovetail_command::collections::{read, reply_item};
 use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
-use dovetail_command::scan::{
-    ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
-};
+use dovetail_command::scan::{Cursor, ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::pieces::Element;
@@ -120,7 +118,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut visit: impl FnMut
 /// Replies: the next cursor, "0" at the end, and an array of members, each followed by its score unless
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = parse_cursor(args.get(2))?;
+    let cursor = Cursor::read(args.get(2), ctx.keyspace)?;
     let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let zset = zset_of(entry)?;
@@ -148,15 +146,15 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             0
         } else {
             // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
-            options.walk(cursor, 1, |cursor, seen| {
-                zset.scan(cursor, &mut |member, score| {
+            options.walk(cursor, 1, |position, seen| {
+                zset.scan(position, &mut |member, score| {
                     *seen += 1;
                     if write_if_matching(reply, member) {
                         // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
                         reply.bulk(DoubleText::long(score).as_bytes());
                     }
                 })
-            })
+            })?
         };
 
         // Fails if matching the pattern has exceeded the command's work budget.

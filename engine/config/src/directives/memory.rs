@@ -133,11 +133,11 @@ group! {
         "jemalloc-bg-thread", Kind::Bool, Mutable,
         Ignored("the build decides this, and the default build for Linux with glibc has such a thread");
 
-        /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so
-        /// clients can continue a SCAN after a failover. Keep it secret, because an attacker who knows it can
-        /// choose keys that slow the server down. If empty, the server picks a random seed at each start.
-        /// With tiering, however, a start from a checkpoint keeps the previous seed. To
-        /// replace a leaked seed in that case, set a new one once.
+        /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so a
+        /// SCAN continues after a failover instead of starting over. Keep it secret, because an attacker who
+        /// knows it can choose keys that slow the server down. If empty, the server picks a random seed at each
+        /// start. With tiering, however, a start from a checkpoint keeps the previous seed. To replace a leaked
+        /// seed in that case, set a new one once.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
 

@@ -232,10 +232,10 @@ group! {
 
         /// If a primary with replicas is suspended for more than this many milliseconds, another server may
         /// have been promoted in the meantime. The primary therefore refuses writes for up to one second,
-        /// until it hears from a replica or Sentinel. 0 disables the guard. `auto` means 0 for the built-in
-        /// replication modes, because async loses such writes anyway, and quorum and all never acknowledge
-        /// them. It means 2000 for a mode from another crate that waits for fewer than a majority of the
-        /// copies.
+        /// until it hears from a replica or Sentinel. 0 disables the guard. Under async, `auto` means
+        /// `cluster-node-timeout` in a cluster, and otherwise 0. It means 0 under quorum and all, which never
+        /// acknowledge such writes, and 2000 for a mode from another crate that waits for fewer than a majority
+        /// of the copies.
         stall_guard_ms: OrAuto<u32> = OrAuto(None),
         "stall-guard-ms", Kind::OrAuto(&COUNT), Mutable, Live;
 

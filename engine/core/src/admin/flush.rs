@@ -154,6 +154,10 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let db_index = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
     let first = db_index(first)?;
     let second = db_index(second)?;
+    if !ctx.replays_records() {
+        refuse_if_keys_become_evictable(ctx, first, second)?;
+        refuse_if_keys_become_evictable(ctx, second, first)?;
+    }
 
     let len = |keyspace: &Keyspace, db| keyspace.peek_db(db).len();
     let lens = (len(ctx.keyspace, first), len(ctx.keyspace, second));
@@ -171,28 +175,26 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         module::dataset_replaced(ctx);
     }
 
-    // A swap in the AOF or from the primary was reported when a client asked for it.
-    if lens != (0, 0) && !ctx.replays_records() {
-        warn_if_policies_differ(ctx, first, second);
-    }
     ctx.reply.ok();
     Ok(())
 }
 
-/// Eviction policies stay with the database numbers, so a swap can expose protected keys to eviction.
-fn warn_if_policies_differ(ctx: &mut ServerCtx<'_>, first: DbIndex, second: DbIndex) {
-    let (DbIndex(first), DbIndex(second)) = (first, second);
-    let first_policy = ctx.config.memory.policy_of_database(first);
-    let second_policy = ctx.config.memory.policy_of_database(second);
-    if first_policy.eq_ignore_ascii_case(second_policy) {
-        return;
+/// Eviction policies stay with the database numbers, so a swap could expose protected keys to eviction.
+fn refuse_if_keys_become_evictable(ctx: &ServerCtx<'_>, from: DbIndex, to: DbIndex) -> Outcome {
+    let keys = ctx.keyspace.peek_db(from);
+    let evictable_in = |DbIndex(db)| match ctx.config.memory.policy_of_database(db).split_once('-')
+    {
+        Some(("allkeys", _)) => keys.len(),
+        Some(_) => keys.with_ttl(),
+        None => 0,
+    };
+    if evictable_in(to) > evictable_in(from) {
+        return refuse(
+            "ERR SWAPDB would expose protected keys to eviction. Give both databases the same policy in \
+             maxmemory-policy-db first",
+        );
     }
-
-    let line = format!(
-        "SWAPDB has swapped databases with different eviction policies. The keys from database {first} now follow \
-         {second_policy}, and the keys from database {second} follow {first_policy}"
-    );
-    ctx.host.log(log_event::POLICIES_SWAPPED, &line);
+    Ok(())
 }
 
 /// Parses the option SYNC or ASYNC. Returns false if the reply must wait until the memory of the removed values is free.

@@ -3,7 +3,7 @@
 use super::accounting::{facts, memory_of_keys};
 use crate::admin::{human, ratio, row};
 use crate::client::SessionFlags;
-use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use crate::stats::Gauge;
 use crate::stats::key_trace::trace;
 use dovetail_command::ctx::ProcessStats;
@@ -13,7 +13,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Options, Outcome};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, TieredKeyspace};
 use dovetail_dataset::keyspace::{Db, Entry};
-use dovetail_dataset::value::{Value, object_in_memory, string};
+use dovetail_dataset::value::{Value, hash, object_in_memory, string};
 use dovetail_memory::heap_bytes;
 use dovetail_resp::{Args, Reply};
 
@@ -492,8 +492,14 @@ fn tiers(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The bytes of memory of the key `name`, including the spare capacity of a string. `None` if it does not exist.
 fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8]) -> Option<usize> {
+    let is_tenant = ctx.session().user().is_some_and(|user| user.is_tenant());
     let key = ctx.key(name);
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key)?;
+
+    // Whether a hash shares its field names would tell this user that others have hashes with the same names.
+    if is_tenant && let Some(pairs) = hash::to_listpack(entry) {
+        return Some(heap_bytes(name.len() + pairs.len()) + SHARE_BYTES_MAX);
+    }
 
     let bytes = bytes_of(ctx.keyspace.peek_db(ctx.db), entry);
     let spare = match object_in_memory(entry) {

@@ -451,15 +451,24 @@ impl Replication {
     /// knows that it is still the primary. `None`: no limit.
     #[must_use]
     pub(super) fn stall_guard(&self, config: &Config) -> Option<Micros> {
-        // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
-        // A linearizable shard needs none.
-        let chosen = if self.waits_for_replicas() && !self.needs_majority {
-            STALL_GUARD_MS
+        let chosen = if self.needs_majority {
+            // A linearizable shard acknowledges no write that its majority lacks.
+            0
+        } else if self.waits_for_replicas() {
+            u64::from(STALL_GUARD_MS)
+        } else if config.cluster.cluster_enabled {
+            // The other nodes replace a primary after this time, and not before.
+            config.cluster.cluster_node_timeout_ms
         } else {
+            // Nothing tells this server whether, or after what time, it would be replaced.
             0
         };
-        let guard = config.replication.stall_guard_ms.0.unwrap_or(chosen);
-        (guard > 0).then(|| Micros::from_millis(u64::from(guard)))
+        let guard = config
+            .replication
+            .stall_guard_ms
+            .0
+            .map_or(chosen, u64::from);
+        (guard > 0).then(|| Micros::from_millis(guard))
     }
 
     /// The number of online replicas with a lag of at most `lag_secs`.

@@ -22,6 +22,34 @@ fn with_user(rules: &str) -> (Rig, usize, usize) {
 }
 
 #[test]
+fn memory_usage_does_not_tell_a_user_the_field_names_of_others() {
+    let (mut rig, admin, client) = with_user("+@all ~own:*");
+    for number in 0..50 {
+        rig.run(
+            admin,
+            &[&format!(
+                "HSET other:{number} name-of-the-patient 1 diagnosis-is-known 1"
+            )],
+        );
+    }
+    rig.run(
+        client,
+        &["HSET own:1 name-of-the-patient 1 diagnosis-is-known 1"],
+    );
+    rig.run(
+        client,
+        &["HSET own:2 name-of-the-student 1 professor-is-known 1"],
+    );
+
+    let mut usage =
+        |peer| ["own:1", "own:2"].map(|key| rig.run(peer, &[&format!("MEMORY USAGE {key}")]));
+    let [shared, unshared] = usage(admin);
+    assert_ne!(shared, unshared);
+    let [right, wrong] = usage(client);
+    assert_eq!(right, wrong);
+}
+
+#[test]
 fn new_rules_apply_to_the_next_request_of_a_connected_client() {
     let (mut rig, admin, client) = with_user("+@all ~a");
     assert_eq!(

@@ -105,7 +105,6 @@ fn the_policy_whose_databases_hold_the_most_bytes_loses_keys() {
 #[test]
 fn the_policy_stays_with_the_number_of_the_database() {
     let (mut rig, conn, _scale) = rig_with("1 allkeys-sieve");
-    fill(&mut rig, conn, 0, 10, 10);
     fill(&mut rig, conn, 1, 20, 10);
     rig.run(conn, &["SWAPDB 0 1", "SELECT 0", "MOVE k19 1"]);
     evict(&mut rig, usize::MAX);
@@ -126,16 +125,25 @@ fn the_policy_stays_with_the_number_of_the_database() {
 }
 
 #[test]
-fn swapdb_warns_only_if_keys_get_another_policy() {
-    let (mut rig, conn, host) = rig_with("1 allkeys-sieve 2 noeviction");
-    host.lines.take();
-    rig.run(conn, &["SWAPDB 0 1", "SET k v", "SWAPDB 0 2", "SWAPDB 2 2"]);
-    assert_eq!(host.lines.take(), [""; 0]);
-
-    assert_eq!(rig.run(conn, &["SWAPDB 2 1"]), OK);
-    let lines = host.lines.take();
-    let end = "database 2 now follow allkeys-sieve, and the keys from database 1 follow noeviction";
-    assert!(lines.len() == 1 && lines[0].ends_with(end), "{lines:?}");
+fn swapdb_is_refused_if_it_exposes_keys_to_eviction() {
+    let (mut rig, conn, _scale) = rig_with("1 allkeys-sieve 2 volatile-sieve 3 noeviction");
+    let refusal = "-ERR SWAPDB would expose protected keys to eviction. Give both databases the same policy in \
+                   maxmemory-policy-db first\r\n";
+    rig.run(conn, &["SET job 1"]);
+    for (request, reply) in [
+        ("SWAPDB 0 1", refusal),
+        ("SWAPDB 1 0", refusal),
+        ("SWAPDB 0 3", OK),
+        // The key has no TTL, so a volatile policy protects it too.
+        ("SWAPDB 3 2", OK),
+        ("SWAPDB 2 1", refusal),
+        ("SWAPDB 2 0", OK),
+        ("EXPIRE job 100", ":1\r\n"),
+        ("SWAPDB 0 2", refusal),
+        ("EXISTS job", ":1\r\n"),
+    ] {
+        assert_eq!(rig.run(conn, &[request]), reply, "{request}");
+    }
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Primaries and replicas. The test plays the other server.
 
+use super::cluster_commands::restarted;
+use super::cluster_replicas::record;
 use super::migrate::ResolvingHost;
 use super::snapshot_loading::snapshot;
 use super::*;
@@ -417,6 +419,21 @@ fn after_a_suspension_writes_are_accepted_in_async_mode() {
     attach_replica(&mut rig, 7001);
     oversleep(&mut rig, 60_000);
     assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
+}
+
+#[test]
+fn a_cluster_node_refuses_writes_after_a_suspension_in_which_it_may_have_been_replaced() {
+    let slots = record("master -", "0-16383", ["", "", ""]);
+    let mut rig = restarted(slots, 1);
+    let client = rig.connect();
+    attach_replica(&mut rig, 7001);
+    oversleep(&mut rig, 14_000);
+    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
+    oversleep(&mut rig, 16_000);
+    assert_eq!(
+        rig.run(client, &["SET a 2"]),
+        "-NOREPLICAS This server was suspended and may have been replaced as master.\r\n"
+    );
 }
 
 #[test]

@@ -22,6 +22,14 @@ const DRAWS: u64 = 64;
 /// `sample_movable` prefetches this many records ahead.
 const RECORDS_AHEAD: usize = 12;
 
+/// Converts a cursor of [`Table::scan`] to a number that grows with the size of the table, and back. A small table uses only
+/// the high bits of the prefix, so this reverses them.
+#[must_use]
+pub const fn reverse_scan_prefix(cursor: u64) -> u64 {
+    let prefix = (cursor >> PREFIX_SHIFT).reverse_bits() >> (u64::BITS - PREFIX_BITS);
+    (prefix << PREFIX_SHIFT) | (cursor % (1 << PREFIX_SHIFT))
+}
+
 impl<T> Table<T> {
     /// Calls `visit` exactly once for every entry, and stops at the first error. If the caller does not need the
     /// access clocks, [`Self::each_in_memory_order`] is several times as fast.

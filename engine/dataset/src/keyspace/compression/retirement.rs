@@ -76,10 +76,7 @@ impl Keyspace {
         let compression = &self.common.compression;
         let state = &mut *compression.state.borrow_mut();
         compression.dictionaries.taint();
-
-        // An empty dictionary always works (`Compressor`, rule 3). If not, it is safer to stop compressing.
-        let backend = state.current.take().map(|current| current.backend);
-        state.current = backend.and_then(|backend| compression.newest_of(backend).ok());
+        compression.choose_current(state);
         if self.has_tainted_dictionaries() {
             state.sweep.begin();
         }
