@@ -3,7 +3,7 @@
 //!
 //! Source: cgroups(7), the kernel's cgroup-v2.rst and cgroup-v1/, proc(5) for mountinfo.
 
-use crate::sys::process;
+use crate::sys::{cpus, process};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -13,8 +13,10 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 /// The cgroup limits of this process. A field is `None` if there is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
-    /// Bytes of memory. When the processes of the group need more, the kernel kills one of them.
+    /// Bytes of memory. When the processes of the group need more, the kernel kills one of them, or slows them down.
     pub memory_bytes: Option<u64>,
+    /// Whether the kernel only slows the processes down at that limit, because it is `memory.high`.
+    pub is_memory_throttled: bool,
     /// CPU time in percent of one core; 150 is one core and a half.
     pub cpu_percent: Option<u64>,
 }
@@ -32,11 +34,11 @@ impl Allowance {
     /// Reads the limits of this process.
     #[must_use]
     pub fn of_this_process() -> Self {
-        Self::read(Path::new("/"))
+        Self::read(Path::new("/"), cpus::usable_count())
     }
 
-    /// Reads the limits from the files of the kernel below `root`.
-    fn read(root: &Path) -> Self {
+    /// Reads the limits from the files of the kernel below `root`. The process may run on that many `cores`.
+    fn read(root: &Path, cores: Option<u64>) -> Self {
         let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
         let groups = text("proc/self/cgroup");
         let mounts = text("proc/self/mountinfo");
@@ -49,9 +51,11 @@ impl Allowance {
         let memory = Hierarchy::Of("memory");
         let cpu = Hierarchy::Of("cpu");
         let by_time = least(unified, cpu_max).or_else(|| least(cpu, cpu_quota));
-        let by_number = allowed_cores(&text("proc/self/status")).map(|cores| cores * 100);
+        let by_number = cores.map(|cores| cores * 100);
+        let version_2 = least(unified, memory_max_or_high);
         Self {
-            memory_bytes: least(unified, memory_max).or_else(|| least(memory, memory_limit)),
+            memory_bytes: version_2.or_else(|| least(memory, memory_limit)),
+            is_memory_throttled: version_2 != least(unified, memory_max),
             cpu_percent: by_time.into_iter().chain(by_number).min(),
         }
     }
@@ -78,7 +82,7 @@ fn free_below(root: &Path) -> Option<u64> {
     // The page cache does not count as used, because the kernel can reclaim it.
     let free = [
         number_after(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
-        free_in_groups(&version_2, memory_max, "anon "),
+        free_in_groups(&version_2, memory_max_or_high, "anon "),
         free_in_groups(&version_1, memory_limit, "total_rss "),
     ];
     free.into_iter().flatten().min()
@@ -144,16 +148,26 @@ fn number_in(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// The memory limit under cgroup version 2. `memory.high` counts as a limit too, because the kernel slows processes
-/// down severely above it.
+/// The memory limit under cgroup version 2 at which the kernel kills a process.
 fn memory_max(folder: &Path) -> Option<u64> {
-    let limits = ["memory.max", "memory.high"].map(|name| number_in(&folder.join(name)));
-    limits.into_iter().flatten().min()
+    number_in(&folder.join("memory.max"))
 }
 
-/// The memory limit under cgroup version 1.
+/// `memory.high` counts as a limit too, because the kernel slows processes down severely above it.
+fn memory_max_or_high(folder: &Path) -> Option<u64> {
+    let high = number_in(&folder.join("memory.high"));
+    memory_max(folder).into_iter().chain(high).min()
+}
+
+/// The memory limit under cgroup version 1. `memory.stat` also has that of the parent groups, which a container cannot see.
 fn memory_limit(folder: &Path) -> Option<u64> {
-    number_in(&folder.join("memory.limit_in_bytes")).filter(|bytes| *bytes < UNLIMITED_BYTES)
+    let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+    let limits = [
+        number_in(&folder.join("memory.limit_in_bytes")),
+        number_after(&stat, "hierarchical_memory_limit "),
+    ];
+    let lowest = limits.into_iter().flatten().min();
+    lowest.filter(|bytes| *bytes < UNLIMITED_BYTES)
 }
 
 /// The CPU limit under cgroup version 2. The file has `QUOTA PERIOD`, or `max PERIOD`.
@@ -172,19 +186,6 @@ fn cpu_quota(folder: &Path) -> Option<u64> {
 
 fn percent(quota: u64, period: u64) -> Option<u64> {
     quota.saturating_mul(100).checked_div(period)
-}
-
-/// The number of cores on which the process may run, from `/proc/self/status`.
-fn allowed_cores(status: &str) -> Option<u64> {
-    let list = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
-    let sizes = list.trim().split(',').map(|range| {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
-        last.checked_sub(first).map(|distance| distance + 1)
-    });
-    sizes.sum()
 }
 
 #[cfg(test)]
@@ -206,8 +207,8 @@ mod tests {
             Self(root)
         }
 
-        fn allowance(&self) -> (Option<u64>, Option<u64>) {
-            let read = Allowance::read(self.0.path());
+        fn allowance(&self, cores: Option<u64>) -> (Option<u64>, Option<u64>) {
+            let read = Allowance::read(self.0.path(), cores);
             (read.memory_bytes, read.cpu_percent)
         }
     }
@@ -219,11 +220,10 @@ mod tests {
         let kernel = Kernel::with(&[
             ("proc/self/cgroup", "0::/\n"),
             ("proc/self/mountinfo", MOUNT_2),
-            ("proc/self/status", "Name:\tx\nCpus_allowed_list:\t0-3,8\n"),
             ("sys/fs/cgroup/memory.max", "536870912\n"),
             ("sys/fs/cgroup/cpu.max", "150000 100000\n"),
         ]);
-        assert_eq!(kernel.allowance(), (Some(512 << 20), Some(150)));
+        assert_eq!(kernel.allowance(Some(5)), (Some(512 << 20), Some(150)));
     }
 
     #[test]
@@ -231,14 +231,13 @@ mod tests {
         let kernel = Kernel::with(&[
             ("proc/self/cgroup", "0::/system.slice/a.service\n"),
             ("proc/self/mountinfo", MOUNT_2),
-            ("proc/self/status", "Cpus_allowed_list:\t0-1\n"),
             ("sys/fs/cgroup/system.slice/memory.max", "1000\n"),
             ("sys/fs/cgroup/system.slice/memory.high", "900\n"),
             ("sys/fs/cgroup/system.slice/cpu.max", "max 100000\n"),
             ("sys/fs/cgroup/system.slice/a.service/memory.max", "max\n"),
             ("sys/fs/cgroup/system.slice/b.service/memory.max", "1\n"),
         ]);
-        assert_eq!(kernel.allowance(), (Some(900), Some(200)));
+        assert_eq!(kernel.allowance(Some(2)), (Some(900), Some(200)));
     }
 
     #[test]
@@ -255,7 +254,44 @@ mod tests {
             ("sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", "50000\n"),
             ("sys/fs/cgroup/cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(kernel.allowance(), (Some(1 << 20), Some(50)));
+        assert_eq!(kernel.allowance(None), (Some(1 << 20), Some(50)));
+    }
+
+    #[test]
+    fn version_1_shows_the_limit_of_a_task_around_the_container() {
+        let mounts = "36 32 0:33 /task/7 /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
+        let stat = "hierarchical_memory_limit 1000\nhierarchical_memsw_limit 2000\ntotal_rss 300\n";
+        let kernel = Kernel::with(&[
+            ("proc/self/cgroup", "4:memory:/task/7\n"),
+            ("proc/self/mountinfo", mounts),
+            (
+                "sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            ("sys/fs/cgroup/memory/memory.stat", stat),
+        ]);
+        assert_eq!(kernel.allowance(None), (Some(1000), None));
+        assert_eq!(free_below(kernel.0.path()), Some(700));
+    }
+
+    #[test]
+    fn memory_is_throttled_only_if_the_high_limit_is_the_lower_one() {
+        for (max, high, is_throttled) in [
+            ("max", "900", true),
+            ("1000", "900", true),
+            ("900", "900", false),
+            ("900", "max", false),
+            ("max", "max", false),
+        ] {
+            let kernel = Kernel::with(&[
+                ("proc/self/cgroup", "0::/\n"),
+                ("proc/self/mountinfo", MOUNT_2),
+                ("sys/fs/cgroup/memory.max", max),
+                ("sys/fs/cgroup/memory.high", high),
+            ]);
+            let read = Allowance::read(kernel.0.path(), None);
+            assert_eq!(read.is_memory_throttled, is_throttled, "{max} and {high}");
+        }
     }
 
     #[test]
@@ -272,8 +308,8 @@ mod tests {
             ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1\n"),
             ("sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(kernel.allowance(), (None, None));
-        assert_eq!(Kernel::with(&[("a", "")]).allowance(), (None, None));
+        assert_eq!(kernel.allowance(None), (None, None));
+        assert_eq!(Kernel::with(&[("a", "")]).allowance(None), (None, None));
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use crate::error::Error;
 use crate::listeners::Listeners;
 use crate::logging::Log;
+use crate::resources::Resources;
 use crate::test_server::Launch;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
 use anyhow::Result;
 use dovetail_backends::poller::choose::Chosen;
 use dovetail_backends::poller::{ListenSocket, PollerEntry, Sockets, choose, run_machine};
-use dovetail_backends::sys::clock;
+use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ListenerId, Now};
 use dovetail_config::{BackendParameters, Config};
 use dovetail_seam::host::LoopHost;
@@ -18,6 +19,7 @@ use dovetail_seam::machine::Machine;
 use dovetail_seam::poller::{OpenOptions, RingFeatures, SystemError};
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -61,6 +63,7 @@ impl EventLoop {
                 heartbeat: Heartbeat::default(),
                 log: log.clone(),
                 listeners: Rc::default(),
+                unsent_bytes_max: Resources::now().unsent_bytes_max(),
                 tls,
             },
         })
@@ -106,6 +109,8 @@ pub(crate) struct ServerLoopHost {
     pub(crate) heartbeat: Heartbeat,
     pub(crate) log: Log,
     pub(crate) listeners: Rc<RefCell<Listeners>>,
+    /// See [`Resources::unsent_bytes_max`].
+    unsent_bytes_max: Option<u32>,
     pub(crate) tls: Arc<ServerTls>,
 }
 
@@ -120,7 +125,13 @@ impl LoopHost<ListenSocket> for ServerLoopHost {
     }
 
     fn take_new_listeners(&mut self) -> Vec<(ListenerId, ListenSocket)> {
-        self.listeners.borrow_mut().take_new_sockets()
+        let new = self.listeners.borrow_mut().take_new_sockets();
+        for (id, listener) in &new {
+            if self.unsent_bytes_max.is_some() && !id.purpose.is_for_nodes() {
+                socket::limit_unsent(listener.as_fd(), self.unsent_bytes_max);
+            }
+        }
+        new
     }
 
     fn on_finished(&mut self) {

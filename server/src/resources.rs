@@ -19,6 +19,11 @@ const UNSAVED_PERCENT: u64 = 80;
 const MIB: u64 = 1 << 20;
 /// With less memory, [`UNSAVED_PERCENT`] leaves too little for the program itself and one slow peer.
 const UNSAVED_BYTES_MIN: u64 = 384 * MIB;
+/// A socket gets this fraction of a container. So a tenth of it, which neither the data nor the buffers of clients take,
+/// is enough for 200 clients that have stopped reading.
+const SOCKET_SHARE: u64 = 2048;
+/// With less, a large reply would need too many system calls.
+const UNSENT_BYTES_MIN: u64 = 128 << 10;
 
 /// The memory and CPU time that this process may use.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +58,13 @@ impl Resources {
     /// The CPU time that the process may use, in percent of one core; 0 if that is not known.
     pub(crate) fn cpu_percent(&self) -> u64 {
         self.allowance.cpu_percent.unwrap_or(0)
+    }
+
+    /// How many bytes may wait in the socket of a client, beyond those that are on their way. `None` leaves that to the kernel,
+    /// which allows megabytes. Under cgroups v2, they count towards the limit of the container.
+    pub(crate) fn unsent_bytes_max(&self) -> Option<u32> {
+        let share = self.allowance.memory_bytes? / SOCKET_SHARE;
+        u32::try_from(share.max(UNSENT_BYTES_MIN)).ok()
     }
 
     /// Computes `maxmemory`, `maxmemory-clients` and the spare memory of `command-max-memory` from the available
@@ -120,8 +132,15 @@ impl Resources {
 
         let is_exceeded = |limit| maxmemory.bytes == 0 || maxmemory.bytes > limit;
         if self.limit().is_some_and(is_exceeded) {
+            let is_throttled =
+                self.allowance.is_memory_throttled && self.limit() == self.allowance.memory_bytes;
+            let fate = if is_throttled {
+                "severely slow down"
+            } else {
+                "kill"
+            };
             let line = format!(
-                "WARNING: the kernel will kill the server if it needs more than {memory}. Set 'maxmemory auto', and \
+                "WARNING: the kernel will {fate} the server if it needs more than {memory}. Set 'maxmemory auto', and \
                  use maxmemory-policy to choose what happens at the limit"
             );
             lines.push((log_event::MEMORY_LIMIT_MISSING, line));
@@ -158,6 +177,7 @@ mod tests {
         Resources {
             allowance: Allowance {
                 memory_bytes: limit,
+                is_memory_throttled: false,
                 cpu_percent: Some(150),
             },
             address_space_bytes: None,
@@ -228,6 +248,13 @@ mod tests {
     }
 
     #[test]
+    fn sockets_are_limited_only_in_a_container() {
+        let limits = [None, Some(96 * MIB), Some(1024 * MIB)];
+        let unsent = limits.map(|limit| resources(limit).unsent_bytes_max());
+        assert_eq!(unsent, [None, Some(128 << 10), Some(512 << 10)]);
+    }
+
+    #[test]
     fn a_command_may_use_a_sixteenth_of_what_maxmemory_leaves() {
         for (maxmemory, spare) in [(64, 60), (992, 2), (2000, 0), (0, 0)] {
             let mut config = Config::default();
@@ -250,6 +277,16 @@ mod tests {
             config.memory.maxmemory = maxmemory;
             resources(limit).choose(&mut config);
             assert_eq!(config.fit_buffer(64 * MIB) / MIB, megabytes);
+        }
+    }
+
+    #[test]
+    fn warning_says_what_the_kernel_does_at_the_limit() {
+        for (is_throttled, words) in [(false, "will kill the"), (true, "slow down the")] {
+            let mut resources = resources(Some(512 * MIB));
+            resources.allowance.is_memory_throttled = is_throttled;
+            let warning = &resources.report(&Config::default())[1].1;
+            assert!(warning.contains(words), "{warning}");
         }
     }
 

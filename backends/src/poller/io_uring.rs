@@ -73,6 +73,8 @@ pub struct Uring<const MINIMAL: bool> {
     starved: Vec<ConnId>,
     /// Connections that have ended or have more to send. The poller checks them once the queued requests are submitted.
     after_batch: Vec<ConnId>,
+    /// Whether a client may have a multishot receive.
+    reads_ahead: bool,
     is_waker_armed: bool,
     /// Set while the sockets move to another poller: no new requests start.
     is_releasing: bool,
@@ -220,7 +222,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         done.retain(|completion| {
             let is_writable = completion.token & WRITABLE_FLAG != 0;
             if is_writable {
-                self.on_writable(ConnId::from_bits(completion.token & !WRITABLE_FLAG));
+                self.on_polled(completion);
             }
             !is_writable
         });
@@ -286,6 +288,30 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
+    /// Processes a completion of the wait for a writable socket.
+    ///
+    /// Some kernels also end that wait if the peer has stopped sending, and would end each further one at once. A multishot
+    /// wait reports this only once, so it takes over until the socket has room.
+    fn on_polled(&mut self, done: &Completion) {
+        let id = ConnId::from_bits(done.token & !WRITABLE_FLAG);
+        let is_premature =
+            matches!(done.outcome, Outcome::Result(events) if events == i32::from(libc::POLLRDHUP));
+        if done.has_more {
+            if !is_premature {
+                self.ring.cancel(done.token);
+            }
+            return;
+        }
+
+        match self.sockets.table.get(id) {
+            Some(conn) if is_premature && conn.phase != Phase::Ended && !self.is_releasing => {
+                self.ring
+                    .keep_watching_writable(conn.fd.as_fd(), done.token);
+            }
+            _ => self.on_writable(id),
+        }
+    }
+
     /// Processes the end of the wait for a writable socket: finishes its connect, and sends queued replies.
     fn on_writable(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
@@ -345,6 +371,7 @@ impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
             to_receive: Vec::new(),
             starved: Vec::new(),
             after_batch: Vec::new(),
+            reads_ahead: false,
             is_waker_armed: false,
             is_releasing: false,
             accept_pause: AcceptPause::default(),
@@ -428,6 +455,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         self.resume_listeners();
         self.arm_waker();
         self.kept = Input::default();
+        self.limit_read_ahead();
         let begins_round = self.sockets.begin_iteration(self.round_left > 0);
         if begins_round {
             self.restart_receives();

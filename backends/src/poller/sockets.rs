@@ -387,6 +387,10 @@ impl Sockets {
     pub(super) fn set_share(&mut self, id: ConnId, share: Share) {
         if let Some(conn) = self.table.get_mut(id) {
             conn.allowance.share = share;
+            if share == Share::Server {
+                // The socket of a replica must take all that an iteration writes.
+                socket::limit_unsent(conn.fd.as_fd(), None);
+            }
         }
     }
 
@@ -626,6 +630,8 @@ pub(super) struct Conn {
 #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
 pub(super) struct RingRequests {
     pub(super) is_receiving: bool,
+    /// The last receive request was a multishot one of a client.
+    pub(super) reads_ahead: bool,
     /// A cancellation of the receive request was submitted.
     pub(super) is_cancelling: bool,
     pub(super) is_filling: bool,

@@ -59,6 +59,14 @@ impl CpuSet {
     }
 }
 
+/// The number of CPUs that the calling thread can run on, if the system tells.
+///
+/// `/proc/self/status` would not do: some kernels also list the empty slots of a virtual machine there.
+pub(crate) fn usable_count() -> Option<u64> {
+    let cpus = CpuSet::of_this_thread().ok()?.0;
+    (!cpus.is_empty()).then_some(cpus.len() as u64)
+}
+
 /// The CPU sets of background threads, saves and rewrites, in that order. Unset if nothing is pinned.
 static OTHERS: OnceLock<[CpuSet; 3]> = OnceLock::new();
 

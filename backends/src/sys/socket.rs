@@ -1,6 +1,6 @@
 //! Stream sockets, TCP and unix: listen, accept, connect, receive, send, options.
 
-pub use super::native::{SYSLOG_SOCKET, abstract_address, backlog_limit};
+pub use super::native::{SYSLOG_SOCKET, abstract_address, backlog_limit, limit_unsent};
 
 use super::native::SEND_FLAGS;
 use super::os::fd::open_socket as open;
@@ -336,6 +336,30 @@ mod tests {
         assert_eq!(sockopt::socket_keepalive(&fd), Ok(true));
         assert_eq!(sockopt::tcp_keepidle(&fd), Ok(Duration::from_secs(300)));
         assert_eq!(sockopt::tcp_keepintvl(&fd), Ok(Duration::from_secs(100)));
+    }
+
+    #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+    fn limit_of_a_listener_keeps_output_out_of_the_socket_until_it_is_lifted() {
+        let listener = listen_tcp(any_port("127.0.0.1"), 8).unwrap();
+        // Otherwise the kernel would choose the size of the buffers by the speed of the connection.
+        sockopt::set_socket_send_buffer_size(&listener, 200_000).unwrap();
+        limit_unsent(listener.as_fd(), Some(1000));
+        let address = SocketAddr::try_from(net::getsockname(&listener).unwrap()).unwrap();
+        let client = open(AddressFamily::INET).unwrap();
+        sockopt::set_socket_recv_buffer_size(&client, 4096).unwrap();
+        assert!(matches!(
+            net::connect(&client, &address),
+            Ok(()) | Err(Errno::INPROGRESS)
+        ));
+        let (fd, _) = accepted(&listener);
+        let fill = || std::iter::from_fn(|| send(fd.as_fd(), &[0; 1000]).ok()).sum::<usize>();
+
+        let limited = fill();
+        assert!(limited < 100_000, "{limited} bytes");
+        limit_unsent(fd.as_fd(), None);
+        let unlimited = limited + fill();
+        assert!(unlimited > 100_000, "{unlimited} bytes");
     }
 
     #[test]

@@ -101,7 +101,7 @@ log_events! {
     SETTING_IGNORED Notice "setting-ignored" "A setting has no effect.";
     INITIALIZED Notice "initialized" "The server is initialized and ready to load its data.";
     RESOURCES Notice "resources" "Reports how much memory and CPU the server can use.";
-    MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server.";
+    MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server or slow it down.";
     LOCAL_ONLY Notice "local-only" "Only local clients can connect.";
     NO_PASSWORD Warning "no-password" "Anyone who can reach the server over the network can use it without a password.";
     BACKLOG_LIMITED Warning "backlog-limited" "The operating system limit is lower than `tcp-backlog`.";

@@ -18,6 +18,8 @@ mod example;
 #[cfg(test)]
 mod isolated;
 #[cfg(test)]
+mod ring;
+#[cfg(test)]
 mod switching;
 
 /// Tests a `Poller` with sockets of the kernel: `poller!(spinning: Readiness<Spinning>);`.

@@ -5,6 +5,7 @@ mod defrag;
 mod garbage;
 mod idle;
 mod limits;
+mod loaders;
 mod second_copies;
 
 use anyhow::{Context, Result};

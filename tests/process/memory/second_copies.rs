@@ -22,6 +22,7 @@ enum Shape {
     SmallStrings,
     List,
     Stream,
+    VectorSet,
 }
 
 fn fill(client: &mut Client, shape: Shape) -> Result<()> {
@@ -36,11 +37,23 @@ fn fill(client: &mut Client, shape: Shape) -> Result<()> {
             Shape::Stream => {
                 client.pipeline(&vec![vec!["XADD", "key", "*", "f", &element]; 256])?
             }
+            Shape::VectorSet => add_vectors(client, &key)?,
         };
         let is_error = |reply: &Value| matches!(reply, Value::Error(_));
         ensure!(!replies.iter().any(is_error), "{replies:?}");
     }
     Ok(())
+}
+
+/// Adds 1 MB of vectors of 4,096 dimensions, whose names begin with `prefix`.
+fn add_vectors(client: &mut Client, prefix: &str) -> Result<Vec<Value>> {
+    let vector = "?".repeat(1 << 14);
+    let add = |number| {
+        let name = format!("{prefix}:{number}");
+        let options = ["NOQUANT", "M", "4", "EF", "1"];
+        client.call(&[&["VADD", "key", "FP32", &vector, &name][..], &options].concat())
+    };
+    (0..64).map(add).collect()
 }
 
 fn launch(setup: &Setup) -> Launch {
@@ -70,6 +83,16 @@ fn a_huge_string_grows_and_loads_without_a_second_copy(setup: &Setup) -> Result<
 
     server.client()?.expect("SAVE", "+OK\r\n")?;
     let restarted = start_in_dir(&launch, stop(server)?)?;
+    ensure_within(&restarted, limit, "loading")
+}
+
+fn a_vector_set_loads_without_a_second_copy(setup: &Setup) -> Result<()> {
+    let launch = launch(setup);
+    let (server, limit) = start_with(&launch, Shape::VectorSet)?;
+    server.client()?.expect("SAVE", "+OK\r\n")?;
+
+    let restarted = start_in_dir(&launch, stop(server)?)?;
+    restarted.client()?.expect("VCARD key", ":4096\r\n")?;
     ensure_within(&restarted, limit, "loading")
 }
 
@@ -127,6 +150,8 @@ one_poller!(
     a_huge_string_grows_and_loads_without_a_second_copy,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
     a_huge_string_is_replayed_without_a_second_copy,
+    #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
+    a_vector_set_loads_without_a_second_copy,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
     a_replica_frees_its_data_before_it_loads_the_snapshot,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]

@@ -2,14 +2,24 @@
 //!
 //! A multishot receive takes all that a socket has. If that exceeds a client's share, the rest is buffered, and the client
 //! gets single receives of one share until it has calmed down. So a flood stays in the kernel, and is copied only once.
+//! Invariant: the buffered input of all clients exceeds [`READ_AHEAD_BYTES_MAX`] only by what the pools held when it
+//! got there, and by one share for each client.
 
 use super::{DIRECT_BYTES, Processed, Uring};
+use crate::poller::input::Input;
 use crate::poller::sockets::{BUSY_RECEIVES, Phase, SMALL_RECEIVE_BYTES};
 use crate::sys::ring::{Filled, Lease, Shots};
 use crate::sys::{is_interrupted, is_over, socket, would_block};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Event, ITERATION_BYTES, Reading, Share, SystemError};
 use std::os::fd::AsFd;
+
+/// While more input of clients is buffered, no client has a multishot receive.
+const READ_AHEAD_BYTES_MAX: usize = 2 << 20;
+
+fn may_read_ahead() -> bool {
+    Input::all_read_ahead() <= READ_AHEAD_BYTES_MAX
+}
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Starts the next receive request of a connection, unless one is active.
@@ -34,14 +44,16 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             }
             _ => {
                 conn.requests.is_receiving = true;
+                let is_client = conn.allowance.share == Share::Client;
                 let shots = if std::mem::take(&mut conn.expects_large_value) {
                     Shots::Single(SMALL_RECEIVE_BYTES)
-                } else if conn.requests.single_receives > 0 && conn.allowance.share == Share::Client
-                {
+                } else if is_client && (conn.requests.single_receives > 0 || !may_read_ahead()) {
                     Shots::Single(Share::Client.bytes())
                 } else {
                     Shots::Multi
                 };
+                conn.requests.reads_ahead = is_client && shots == Shots::Multi;
+                self.reads_ahead |= conn.requests.reads_ahead;
                 conn.requests.single_receives = conn.requests.single_receives.saturating_sub(1);
                 self.ring.receive(conn.fd.as_fd(), id.to_bits(), shots);
             }
@@ -56,6 +68,25 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         {
             conn.requests.is_cancelling = true;
             self.ring.cancel(id.to_bits());
+        }
+    }
+
+    /// Cancels the multishot receives of all clients if too much input is buffered. Each of them could fill the pool again.
+    pub(super) fn limit_read_ahead(&mut self) {
+        if !self.reads_ahead || may_read_ahead() {
+            return;
+        }
+
+        self.reads_ahead = false;
+        let multishots: Vec<ConnId> = self
+            .sockets
+            .table
+            .iter_mut()
+            .filter(|conn| conn.requests.reads_ahead)
+            .map(|conn| conn.id)
+            .collect();
+        for id in multishots {
+            self.stop_receiving(id);
         }
     }
 
@@ -149,6 +180,10 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         let taken = conn.fill.as_mut().map_or(0, |fill| fill.take(bytes));
         if taken < bytes.len() {
             conn.undelivered.extend_from_slice(&bytes[taken..]);
+            // A server sends the writes of all its clients. Its bursts must not slow down the clients here.
+            if conn.allowance.share == Share::Client {
+                conn.undelivered.count_as_read_ahead(bytes.len() - taken);
+            }
             conn.requests.single_receives = BUSY_RECEIVES;
             self.stop_receiving(id);
         }

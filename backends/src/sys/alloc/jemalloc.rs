@@ -11,6 +11,14 @@ use tikv_jemallocator::Jemalloc;
 
 pub(super) const ALLOCATOR: Jemalloc = Jemalloc;
 
+/// The options of jemalloc, which it reads before `main`. A variable of the build would not reach `cargo install --git`.
+///
+/// By default, jemalloc puts no block into freed pages that are 64 times as large. A list that is filled by long requests then
+/// takes a fifth more memory for ten seconds, because its nodes cannot reuse the buffers of those requests.
+// SAFETY: this replaces jemalloc's weak definition of the symbol, which is a pointer to a terminated string.
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static OPTIONS: &[u8; 28] = b"lg_extent_max_active_fit:20\0";
+
 /// Up to this size, the size classes of jemalloc do not depend on the page size for which it was built.
 const SMALL_MAX: usize = 14 * 1024;
 /// Blocks from this size on have their own arena (`oversize_threshold`). Smaller blocks never reuse their pages, which stay
@@ -243,6 +251,12 @@ pub fn control(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn options_in_the_code_are_in_force() {
+        let fit = mallctl::ask("opt.lg_extent_max_active_fit", AllocatorRequest::Number);
+        assert_eq!(fit, Ok(AllocatorValue::Number(20)));
+    }
 
     #[test]
     fn a_huge_block_keeps_its_contents_whether_it_grows_in_place_or_moves() {

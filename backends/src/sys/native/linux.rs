@@ -4,6 +4,7 @@ use super::clock::try_read;
 use super::process::{page_bytes, rusage_seconds};
 use dovetail_base::Micros;
 use rustix::net::SendFlags;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr;
 use std::os::unix::thread::JoinHandleExt as _;
@@ -41,6 +42,18 @@ pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
 pub fn backlog_limit() -> Option<(&'static str, u32)> {
     const NAME: &str = "/proc/sys/net/core/somaxconn";
     Some((NAME, fs::read_to_string(NAME).ok()?.trim().parse().ok()?))
+}
+
+/// Lets a TCP socket take no more output while `bytes` wait for their first transmission (`TCP_NOTSENT_LOWAT`). Bytes
+/// that are on their way do not count, so a distant peer is served no slower. `None` restores the system's default.
+///
+/// Accepted sockets inherit the limit of their listener. A unix socket has a small buffer anyway, and is left as it is.
+pub fn limit_unsent(socket: BorrowedFd<'_>, bytes: Option<u32>) {
+    const LEN: libc::socklen_t = u32::BITS / 8;
+    let bytes = bytes.unwrap_or(0);
+    let (fd, value) = (socket.as_raw_fd(), (&raw const bytes).cast());
+    // SAFETY: the kernel reads `LEN` bytes of `bytes`, which is its size.
+    unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, LEN) };
 }
 
 /// The address of this thread's `errno`.

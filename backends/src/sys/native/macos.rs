@@ -7,6 +7,7 @@ use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use rustix::net::{SendFlags, sockopt};
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::net::SocketAddr;
 use std::os::unix::thread::JoinHandleExt as _;
 use std::thread::JoinHandle;
@@ -49,6 +50,9 @@ pub fn backlog_limit() -> Option<(&'static str, u32)> {
         unsafe { libc::sysctlbyname(name.as_ptr(), into, &raw mut len, std::ptr::null_mut(), 0) };
     (done == 0).then_some((name.to_str().ok()?, limit))
 }
+
+/// Does nothing, because no container is charged for the buffers of sockets.
+pub fn limit_unsent(_socket: BorrowedFd<'_>, _bytes: Option<u32>) {}
 
 /// The address of this thread's `errno`.
 pub(super) fn errno_location() -> *mut libc::c_int {

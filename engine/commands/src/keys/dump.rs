@@ -97,7 +97,12 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         },
         "RESTORE could not read what DUMP returns"
     );
-    ctx.reply.bulk(&payload);
+    // A copy would need the memory of the payload twice. But only a copy counts against the limit of the buffer.
+    if ctx.reply.buf.spliced() == 0 {
+        ctx.reply.bulk_shared(&payload.into_boxed_slice().into());
+    } else {
+        ctx.reply.bulk(&payload);
+    }
     Ok(())
 }
 

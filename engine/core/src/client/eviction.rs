@@ -3,6 +3,9 @@
 //! The limit is checked whenever long output has been written, and at the end of each iteration. A reply that is still being
 //! written cannot wait for that check, so [`Clients::room_before_eviction`] says in advance at which size it would lose.
 //!
+//! The automatic limit leaves much room for many clients that grow at once. A *lone* request, beside which the clients hold
+//! little, may use most of that room too: otherwise a large value could be neither read nor moved, however often one tries.
+//!
 //! Replicas, the primary and clients with CLIENT NO-EVICT are never evicted.
 
 use super::connection::Conn;
@@ -23,6 +26,12 @@ const LIMIT_MIN: u64 = 128 << 10;
 /// Within an iteration, clients may exceed the limit by the limit divided by this. Otherwise one message for thousands of
 /// subscribers could sort all clients once for each of them.
 const SLACK_SHARE: usize = 16;
+/// A request is lone if the other clients hold at most what they may always use, divided by this.
+const LONE_SHARE: u64 = 4;
+/// A lone request leaves the memory of the process divided by this for what `used_memory` does not count.
+const RESERVE_SHARE: u64 = 8;
+/// It leaves at least this many bytes, for the program itself and the buffers of its poller.
+const RESERVE_BYTES_MIN: u64 = 16 << 20;
 
 /// `maxmemory-clients` as it was last computed.
 #[derive(Debug)]
@@ -31,6 +40,15 @@ pub(super) struct ClientLimit {
     bytes: usize,
     /// Whether the server has already logged that clients use too much memory and none can be evicted.
     has_warned: bool,
+    lone: Option<LoneRequest>,
+}
+
+/// A request or its reply, for which the automatic limit is raised.
+#[derive(Clone, Copy, Debug)]
+struct LoneRequest {
+    conn: ConnId,
+    /// What the whole server may use meanwhile, in place of [`AutoLimit::server`].
+    server: u64,
 }
 
 impl Default for ClientLimit {
@@ -39,6 +57,7 @@ impl Default for ClientLimit {
         Self {
             bytes: usize::MAX,
             has_warned: false,
+            lone: None,
         }
     }
 }
@@ -108,12 +127,52 @@ impl Clients {
             Some(auto) => {
                 let closing = self.weight(self.totals.of(EvictionClass::Closing), config);
                 let others = host.used_memory().saturating_sub((used + closing) as u64);
-                auto.clients.max(auto.server.saturating_sub(others))
+                let server = match self.limit.lone {
+                    None => auto.server,
+                    Some(lone) => self.server_limit_with(lone, auto, config),
+                };
+                auto.clients.max(server.saturating_sub(others))
             }
         };
 
         self.limit.bytes = usize::try_from(bytes.max(LIMIT_MIN)).unwrap_or(usize::MAX);
         used > self.limit.bytes
+    }
+
+    /// What the whole server may use after `lone` was admitted. Ends the exception if it is no longer needed or safe.
+    #[cold]
+    fn server_limit_with(&mut self, lone: LoneRequest, auto: AutoLimit, config: &Config) -> u64 {
+        let is_large = self.limited_memory(config) as u64 > auto.clients / LONE_SHARE;
+        let conn = self.get(lone.conn);
+        if is_large && conn.is_some_and(|conn| self.is_alone(conn, auto, config)) {
+            return auto.server.max(lone.server);
+        }
+        self.limit.lone = None;
+        auto.server
+    }
+
+    /// Whether the other clients hold little memory.
+    fn is_alone(&self, conn: &Conn, auto: AutoLimit, config: &Config) -> bool {
+        let own = self.weight(conn.counted_memory, config);
+        self.limited_memory(config).saturating_sub(own) as u64 <= auto.clients / LONE_SHARE
+    }
+
+    /// The exception that the client `id` can get. There is none for a client whose earlier replies pile up.
+    fn lone_request(
+        &self,
+        id: ConnId,
+        config: &Config,
+        host: &mut dyn Host,
+    ) -> Option<LoneRequest> {
+        let auto = AutoLimit::of(config)?;
+        let conn = self.get(id)?;
+        if conn.unsent > 0 || !self.is_alone(conn, auto, config) {
+            return None;
+        }
+
+        let all = host.process_stats().available_memory;
+        let server = all.checked_sub(RESERVE_BYTES_MIN.max(all / RESERVE_SHARE))?;
+        Some(LoneRequest { conn: id, server })
     }
 
     /// How many more bytes of replies `conn` can get until it is certain to be evicted: the limit is exceeded, and it is
@@ -167,6 +226,25 @@ pub(super) fn has_memory_to_spare(ctx: &mut ServerCtx<'_>) -> bool {
     AutoLimit::of(ctx.config).is_some_and(|auto| ctx.host.used_memory() <= auto.server)
 }
 
+/// The size that the running client's reply buffer can have if its request is lone. 0 if it is not.
+#[cold]
+pub(crate) fn room_for_lone_reply(ctx: &mut ServerCtx<'_>) -> usize {
+    let clients = &*ctx.server.clients;
+    let (Some(lone), Some(conn)) = (
+        clients.lone_request(ctx.conn, ctx.config, ctx.host),
+        clients.get(ctx.conn),
+    ) else {
+        return 0;
+    };
+
+    let free = lone.server.saturating_sub(ctx.host.used_memory());
+    let room = usize::try_from(free).unwrap_or(usize::MAX);
+    let room = room.saturating_add(ctx.reply.buf.capacity());
+    // The allocator would round up to one of its four sizes for each doubling.
+    let step = 1 << (room / 4).max(1).ilog2();
+    (room - room % step).min(conn.hard_output_limit(ctx.config))
+}
+
 /// Enforces `maxmemory-clients` at the end of an iteration.
 #[inline]
 pub(crate) fn limit_clients(server: &mut ServerState) {
@@ -194,6 +272,15 @@ pub(super) fn evict_clients(ctx: &mut ServerCtx<'_>) {
     };
     let mut ranked: Vec<_> = clients.evictable().map(rank).collect();
     ranked.sort();
+
+    if let Some(&(_, _, largest)) = ranked.first()
+        && let Some(lone) = clients.lone_request(largest, ctx.config, ctx.host)
+    {
+        ctx.server.clients.limit.lone = Some(lone);
+        if !ctx.server.clients.update_limit(ctx.config, ctx.host) {
+            return;
+        }
+    }
 
     for (_, _, id) in ranked {
         evict_client(ctx, id, "");

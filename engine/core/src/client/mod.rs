@@ -47,7 +47,7 @@ pub(crate) use close::{
 };
 pub(crate) use connection::{Conn, no_socket};
 pub(crate) use discovery_port::{check_discovery_command, ends_handshake};
-pub(crate) use eviction::{has_clients_to_close, limit_clients};
+pub(crate) use eviction::{has_clients_to_close, limit_clients, room_for_lone_reply};
 pub(crate) use flags::SessionFlags;
 pub(crate) use limits::{
     check_output_limit, end_output_at_limit, on_cron, on_drained, on_filling, on_stalled,

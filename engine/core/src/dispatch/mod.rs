@@ -24,6 +24,7 @@ mod apply_effects;
 mod checks;
 mod effects;
 mod import_source;
+mod lone_reply;
 mod postpone;
 mod propagate;
 pub(crate) mod refuse;
@@ -50,7 +51,7 @@ pub(crate) use request_info::{
 pub(crate) use whole_replies::are_replies_whole;
 
 use crate::cluster::FanoutQueue;
-use crate::ctx::{ServerCtx, call_handler, nested};
+use crate::ctx::{ServerCtx, nested};
 use crate::scripting::SuspendedScript;
 
 use crate::client::SessionFlags;
@@ -66,8 +67,9 @@ use checks::admit;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_resp::{Args, Reply};
+use lone_reply::retry_as_lone_request;
 use propagate::{begin_record, expire_elements_before};
-use reply_limit::run_with_reply_limit;
+use reply_limit::run_handler;
 
 /// Whether the next request of the same connection may run now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,11 +211,12 @@ impl Dispatcher<'_> {
             expire_elements_before(ctx, command, args);
         }
 
-        let mut result = if row.limits_reply {
-            run_with_reply_limit(ctx, row.run, args)
-        } else {
-            call_handler(ctx, row.run, args)
-        };
+        let (reply_start, reply_limit) = (ctx.reply.buf.mark(), ctx.reply.buf.most());
+        let mut result = run_handler(ctx, row, args);
+        if ctx.reply.buf.is_cut() {
+            result =
+                retry_as_lone_request(ctx, row, args, reply_start, reply_limit).unwrap_or(result);
+        }
         // The handler of EVAL only prepares the script, because running it needs the whole dispatcher.
         if ctx.server.effects.run_script {
             ctx.server.effects.run_script = false;

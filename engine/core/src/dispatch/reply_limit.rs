@@ -6,12 +6,23 @@
 use crate::ctx::{ServerCtx, call_handler};
 use dovetail_command::budget::{Limits, OverBudget};
 use dovetail_command::spec::Run;
+use dovetail_command::table::Row;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Args;
 
+/// Runs the handler of any command.
+#[inline(always)]
+pub(super) fn run_handler(ctx: &mut ServerCtx<'_>, row: &Row, args: &Args<'_>) -> Outcome {
+    if row.limits_reply {
+        run_with_reply_limit(ctx, row.run, args)
+    } else {
+        call_handler(ctx, row.run, args)
+    }
+}
+
 /// Runs the handler of a read. A reply that is over the budget is replaced by an error.
 #[inline(never)]
-pub(super) fn run_with_reply_limit(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>) -> Outcome {
+fn run_with_reply_limit(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>) -> Outcome {
     let bytes = ctx.limits().writable_bytes();
     attempt(ctx, run, args, bytes).unwrap_or_else(|| run_again(ctx, run, args, bytes))
 }

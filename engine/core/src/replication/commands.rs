@@ -23,6 +23,8 @@ use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_config::Text;
 use dovetail_resp::{Args, split_args};
 use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Share;
 use dovetail_seam::replication::LINK_HOST;
 
 /// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
@@ -549,5 +551,10 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     row.last_heard = now;
     ctx.session().set_flags(SessionFlags::REPLICA);
     ctx.server.clients.update_memory(conn);
+    if !conn.is_link() {
+        // The limits of a client's socket would make the replica fall behind.
+        let as_server = Action::SetShare(conn, Share::Server);
+        ctx.server.out.actions.push(as_server);
+    }
     Ok(())
 }

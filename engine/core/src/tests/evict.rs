@@ -27,6 +27,8 @@ pub(super) const FAR: u64 = 50_000_000;
 #[derive(Clone, Default)]
 pub(super) struct MemoryHost {
     pub(super) held: Rc<Cell<u64>>,
+    /// The memory of the process; 0 if that is not known.
+    pub(super) available: u64,
     pub(super) lines: Rc<RefCell<Vec<String>>>,
 }
 
@@ -40,6 +42,7 @@ impl ProcessHost for MemoryHost {
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats {
             used_memory: self.held.get(),
+            available_memory: self.available,
             ..ProcessStats::default()
         }
     }

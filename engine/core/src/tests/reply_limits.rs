@@ -206,3 +206,68 @@ fn a_client_that_keeps_replaced_values_in_memory_is_closed() {
     assert!(rig.is_closed(deaf) && !rig.is_closed(writer));
     assert_eq!(rig.engine.server.stats.counter(Counter::EvictedClients), 1);
 }
+
+/// An engine of which clients may use 2 MB, in a process with room for a lone request of about `room` bytes. It has a list `l` of 3 MB.
+fn rig_with_room(room: u64) -> Rig {
+    const HELD: u64 = 10 << 20;
+    const RESERVE: u64 = 16 << 20;
+
+    let mut options = EngineOptions::bare(FAMILIES, 1);
+    options.config.limits.maxmemory_clients = MemoryOrPercent::Auto(2 << 20);
+    let host = MemoryHost {
+        available: HELD + room + RESERVE,
+        ..MemoryHost::default()
+    };
+    host.held.set(HELD);
+    options.host = Box::new(host);
+
+    let mut rig = Rig::with(options);
+    let client = rig.connect();
+    for _ in 0..300 {
+        rig.send(client, &wire(&[b"RPUSH", b"l", &[b'x'; 10_000]]));
+        rig.end_iteration();
+    }
+    rig
+}
+
+#[test]
+fn a_lone_reply_is_served_if_the_process_has_room_for_it() {
+    let mut rig = rig_with_room(2 << 20);
+    let client = rig.connect();
+    let replies = rig.run(client, &["PING", "LRANGE l 0 -1", "PING"]);
+    assert_eq!(replies.len(), 7 + 6 + 300 * 10_010 + 7);
+
+    let mut rig = rig_with_room(0);
+    let client = rig.connect();
+    rig.run(client, &["LRANGE l 0 -1"]);
+    assert!(rig.is_closed(client));
+}
+
+#[test]
+fn a_lone_request_is_served_if_the_process_has_room_for_it() {
+    let value = vec![b'x'; 3 << 20];
+    let request = wire(&[b"SET", b"k", &value]);
+    let (most, end) = request.split_at(request.len() - 10);
+
+    let mut rig = rig_with_room(2 << 20);
+    let client = rig.connect();
+    for part in [most, end] {
+        rig.send(client, part);
+        rig.end_iteration();
+    }
+    assert_eq!(rig.received(client), "+OK\r\n");
+}
+
+#[test]
+fn replies_that_pile_up_and_those_of_scripts_are_not_lone() {
+    let mut rig = rig_with_room(20 << 20);
+    let [deaf, other] = [rig.connect(), rig.connect()];
+    rig.peers[deaf].unread_bytes = Some(0);
+    for _ in 0..10 {
+        rig.run_unread(deaf, &["LRANGE l 0 49"]);
+    }
+    assert!(rig.is_closed(deaf));
+
+    let script = "EVAL \"return redis.pcall('lrange','l',0,-1)\" 0";
+    assert_eq!(rig.run(other, &[script]), TOO_LARGE);
+}

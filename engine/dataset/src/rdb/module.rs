@@ -68,20 +68,28 @@ pub(super) fn read_block(input: &mut Input<'_>) -> StepResult<Option<ModuleBlock
     }))
 }
 
-/// One step of reading items ends after this many bytes.
-const STEP_BYTES: u64 = 256 << 10;
+/// One step of reading items ends when they take this many bytes of memory.
+const STEP_BYTES: usize = 256 << 10;
 
 /// Appends the next items to `items`. Returns true at the end of the list, and false if more items follow.
 pub(super) fn read_items(input: &mut Input<'_>, items: &mut Vec<ModuleItem>) -> StepResult<bool> {
-    let until = input.offset() + STEP_BYTES;
-    while input.offset() < until {
+    let mut bytes = 0;
+    while bytes < STEP_BYTES {
+        bytes += size_of::<ModuleItem>();
         items.push(match input.length()? {
             item_kinds::END => return Ok(true),
             item_kinds::SIGNED => ModuleItem::Signed(input.length()?),
             item_kinds::UNSIGNED => ModuleItem::Unsigned(input.length()?),
             item_kinds::FLOAT => ModuleItem::Float(f32::from_le_bytes(input.array()?)),
             item_kinds::DOUBLE => ModuleItem::Double(f64::from_le_bytes(input.array()?)),
-            item_kinds::TEXT => ModuleItem::Text(read_text(input)?),
+            item_kinds::TEXT => {
+                let start = input.offset();
+                let text = read_text(input)?;
+                // A check skips a long string, which takes time all the same.
+                let stored = usize::try_from(input.offset() - start).unwrap_or(STEP_BYTES);
+                bytes += text.len().max(stored);
+                ModuleItem::Text(text)
+            }
             kind => return Err(RdbErrorKind::ModuleItem(kind)),
         });
     }

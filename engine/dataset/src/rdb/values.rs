@@ -27,7 +27,7 @@ use crate::value::stream::Stream;
 use crate::value::{Kind, with_text};
 use bulk::Bulk;
 use dovetail_config::RdbVersionCheck;
-use dovetail_seam::value_type::{ModuleId, ModuleItem};
+use dovetail_seam::value_type::{ItemReader, ModuleId};
 use pages::Paging;
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -130,7 +130,7 @@ enum Parts {
     /// A hash or a set whose elements may have TTLs.
     Expiring(ElementReader),
     /// A module value, with the items that have been read, and the offset at which they begin.
-    Module(ModuleId, Vec<ModuleItem>, u64),
+    Module(ModuleId, ItemReader, u64),
 }
 
 impl Parts {
@@ -181,7 +181,11 @@ pub(super) fn begin_value(
         return read_string(input, out).map(Progress::Done);
     }
     if kind == value_types::MODULE {
-        let parts = Parts::Module(ModuleId(input.length()?), Vec::new(), input.offset());
+        let parts = Parts::Module(
+            ModuleId(input.length()?),
+            ItemReader::default(),
+            input.offset(),
+        );
         return Ok(Progress::Parts(PartialValue::new(parts, kind, 0)));
     }
 
@@ -297,11 +301,13 @@ impl PartialValue {
 
         if let Parts::Module(id, items, start) = &mut self.parts {
             self.is_started = true;
-            let is_complete = read_items(input, items)?;
+            let mut part = Vec::new();
+            let is_complete = read_items(input, &mut part)?;
+            items.append(part);
             // A module can judge only a whole value, and a check may have no memory for a large one.
             let is_skipped = input.is_too_large_to_check(*start);
             if is_skipped {
-                items.clear();
+                *items = ItemReader::default();
             }
             if !is_complete {
                 return Ok(Progress::Parts(self));

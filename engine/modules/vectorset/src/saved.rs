@@ -24,6 +24,7 @@ use dovetail_indexes::vectors::hnsw::{LEVEL_MAX, Node};
 use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
 };
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 const NAME: TypeName = TypeName::new("vectorset");
@@ -166,13 +167,48 @@ impl ModuleValue for VectorSet {
     }
 }
 
-/// An element as it was read. Its links can only be resolved when the ids of all elements are known.
-struct Record {
-    id: u64,
-    element: Element,
-    vector: Vec<u8>,
-    /// The linked ids on each level, the lowest first.
-    levels: Vec<Vec<u64>>,
+/// The ids of a set that is being loaded. A link may lead to a later element, so the graph first stores a *label* for it: the
+/// id in 32 bits.
+#[derive(Default)]
+struct Labels {
+    /// The label and the node of each element so far.
+    nodes: Vec<(u32, Node)>,
+    /// The labels of the ids that are too large to be their own.
+    of_large_ids: BTreeMap<u64, u32>,
+}
+
+impl Labels {
+    /// The first label of a large id. Redis reaches it only after that many additions.
+    const FIRST_LARGE: u32 = 1 << 31;
+
+    fn of(&mut self, id: u64) -> Result<u32, Damaged> {
+        if let Ok(label @ ..Self::FIRST_LARGE) = u32::try_from(id) {
+            return Ok(label);
+        }
+        let next = u64::from(Self::FIRST_LARGE) + self.of_large_ids.len() as u64;
+        let next = u32::try_from(next).map_err(|_| Damaged("there are too many ids"))?;
+        Ok(*self.of_large_ids.entry(id).or_insert(next))
+    }
+
+    /// Replaces the labels in the graph of `set`, which has all its elements.
+    fn resolve(mut self, set: &mut VectorSet) -> Result<(), Damaged> {
+        self.nodes.sort_unstable();
+        let nodes = self.nodes;
+        if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return Err(Damaged("two elements have the same id"));
+        }
+
+        set.finish_loading(|label| {
+            // Usually the ids have no gaps, and no search is needed.
+            let guess = nodes.get(label.wrapping_sub(1) as usize);
+            if let Some(&(_, node)) = guess.filter(|entry| entry.0 == label) {
+                return Ok(node);
+            }
+            let found = nodes.binary_search_by_key(&label, |entry| entry.0);
+            let index = found.map_err(|_| Damaged("a link leads to no element"))?;
+            Ok(nodes[index].1)
+        })
+    }
 }
 
 /// Reads a set from its items.
@@ -213,17 +249,23 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
         dimension,
         quantization,
     };
-    let records = (0..len).map(|_| read_record(items, format, flags & ATTRIBUTES != 0));
-    let records = records.collect::<Result<_, _>>()?;
-    insert_records(VectorSet::new(format, m, projection), records)
+    let mut set = VectorSet::new(format, m, projection);
+    let mut labels = Labels::default();
+    for node in (0..).take(len) {
+        let label = load_element(&mut set, &mut labels, items, flags & ATTRIBUTES != 0)?;
+        labels.nodes.push((label, node));
+    }
+    labels.resolve(&mut set)?;
+    Ok(set)
 }
 
-/// Reads one element: its name, attributes and vector, and its links on each level of the graph.
-fn read_record(
+/// Reads one element into `set`: its name, attributes and vector, and its links on each level. Returns its label.
+fn load_element(
+    set: &mut VectorSet,
+    labels: &mut Labels,
     items: &mut ItemReader,
-    format: VectorFormat,
     has_attributes: bool,
-) -> Result<Record, Damaged> {
+) -> Result<u32, Damaged> {
     let name = items.text()?.into();
     let attributes = if has_attributes {
         items.text()?
@@ -232,14 +274,14 @@ fn read_record(
     };
     let attributes = attributes.into();
     let stored = items.text()?;
-    if stored.len() != format.stored_bytes() {
+    if stored.len() != set.format().stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
     }
 
     let count = items.number::<usize>()?;
     let left = items.left();
-    let id = items.unsigned()?;
-    let levels = read_links(items)?;
+    let label = labels.of(items.unsigned()?)?;
+    let levels = read_links(items, labels)?;
     let floats = items.unsigned()?;
     if left - items.left() != count {
         return Err(Damaged("an element has the wrong count of numbers"));
@@ -248,16 +290,15 @@ fn read_record(
     // Two `f32`: the largest absolute component of the unit vector, and the original length.
     let [range, length] = [floats >> 32, floats & 0xffff_ffff]
         .map(|bits| f32::from_bits(bits.try_into().unwrap_or_default()));
-    Ok(Record {
-        id,
-        element: Element { name, attributes },
-        vector: VectorFormat::assemble(stored, range, length),
-        levels,
-    })
+    let vector = VectorFormat::assemble(stored, range, length);
+    if !set.load(Element { name, attributes }, Vector(&vector), &levels) {
+        return Err(Damaged("two elements have the same name"));
+    }
+    Ok(label)
 }
 
-/// Reads the top level of an element, and then the ids of its neighbours on each level.
-fn read_links(items: &mut ItemReader) -> Result<Vec<Vec<u64>>, Damaged> {
+/// Reads the top level of an element, and then the labels of its neighbours on each level.
+fn read_links(items: &mut ItemReader, labels: &mut Labels) -> Result<Vec<Vec<u32>>, Damaged> {
     let version_and_level = items.unsigned()?;
     let version = version_and_level >> LEVEL_BITS;
     let top = version_and_level & ((1 << LEVEL_BITS) - 1);
@@ -271,41 +312,11 @@ fn read_links(items: &mut ItemReader) -> Result<Vec<Vec<u64>>, Damaged> {
     for _ in 0..=top {
         let links = items.unsigned()?;
         let _room = items.unsigned()?;
-        let ids = (0..links).map(|_| items.unsigned());
-        levels.push(ids.collect::<Result<_, _>>()?);
+        let linked = (0..links).map(|_| labels.of(items.unsigned()?));
+        levels.push(linked.collect::<Result<_, _>>()?);
         if version > 0 {
             let _farthest = items.unsigned()?;
         }
     }
     Ok(levels)
-}
-
-/// Puts the elements into an empty set.
-fn insert_records(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
-    let mut nodes: Vec<(u64, Node)> = records.iter().map(|record| record.id).zip(0..).collect();
-    nodes.sort();
-    if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-        return Err(Damaged("two elements have the same id"));
-    }
-
-    let node_of = |id: &u64| {
-        // Usually the ids have no gaps, and no search is needed.
-        let guess = usize::try_from(id.wrapping_sub(1)).ok();
-        let guess = guess.filter(|index| nodes.get(*index).is_some_and(|entry| entry.0 == *id));
-        let index = guess.or_else(|| nodes.binary_search_by_key(id, |entry| entry.0).ok());
-        index
-            .map(|index| nodes[index].1)
-            .ok_or(Damaged("a link leads to no element"))
-    };
-
-    for record in records {
-        let levels = record.levels.iter();
-        let levels = levels.map(|ids| ids.iter().map(node_of).collect());
-        let levels: Vec<Vec<Node>> = levels.collect::<Result<_, _>>()?;
-        if !set.load(record.element, Vector(&record.vector), &levels) {
-            return Err(Damaged("two elements have the same name"));
-        }
-    }
-    set.finish_loading();
-    Ok(set)
 }

@@ -219,9 +219,14 @@ impl VectorSet {
         true
     }
 
-    /// See [`Hnsw::finish_loading`].
-    pub(crate) fn finish_loading(&mut self) {
+    /// See [`Hnsw::resolve_links`] and [`Hnsw::finish_loading`].
+    pub(crate) fn finish_loading<E>(
+        &mut self,
+        node_of: impl Fn(u32) -> Result<Node, E>,
+    ) -> Result<(), E> {
+        self.graph.resolve_links(node_of)?;
         self.graph.finish_loading();
+        Ok(())
     }
 }
 

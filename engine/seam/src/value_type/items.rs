@@ -1,6 +1,8 @@
 //! The items of which a module value consists in a snapshot: numbers and strings, without any structure.
 
+use super::packed_items::PackedItems;
 use super::{ModuleValue, Position};
+use std::collections::VecDeque;
 
 /// One item of a saved value.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,20 +24,51 @@ pub enum ModuleItem {
 pub struct Damaged(pub &'static str);
 
 /// Gives the items of one value to `ModuleType::load`, in their order. The items come from outside: check them all.
-#[derive(Debug)]
-pub struct ItemReader(std::vec::IntoIter<ModuleItem>);
+///
+/// The items of a large value wait in compact parts, and each part is freed when it is reached. So loading takes little more
+/// memory than the value, if `load` puts each element into its final place before it reads the next.
+#[derive(Debug, Default)]
+pub struct ItemReader {
+    current: std::vec::IntoIter<ModuleItem>,
+    later: VecDeque<PackedItems>,
+    /// The number of items in `later`.
+    later_len: usize,
+}
 
 impl ItemReader {
     /// A reader of `items`.
     #[must_use]
     pub fn new(items: Vec<ModuleItem>) -> Self {
-        Self(items.into_iter())
+        Self {
+            current: items.into_iter(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the next part of a value.
+    pub fn append(&mut self, items: Vec<ModuleItem>) {
+        if self.left() == 0 {
+            self.current = items.into_iter();
+        } else if !items.is_empty() {
+            self.later_len += items.len();
+            self.later.push_back(PackedItems::new(items));
+        }
     }
 
     /// The number of items that have not been read. No count in a valid value is larger.
     #[must_use]
     pub fn left(&self) -> usize {
-        self.0.len()
+        self.current.len() + self.later_len
+    }
+
+    /// Reads an item of any kind. `None` if no item is left.
+    #[inline]
+    pub fn any_item(&mut self) -> Option<ModuleItem> {
+        if self.current.len() == 0 {
+            self.current = self.later.pop_front()?.unpack().into_iter();
+            self.later_len -= self.current.len();
+        }
+        self.current.next()
     }
 
     /// Reads an integer.
@@ -43,7 +76,7 @@ impl ItemReader {
     /// # Errors
     /// When no item is left, or the next one is of another kind. The same holds for the other methods.
     pub fn unsigned(&mut self) -> Result<u64, Damaged> {
-        match self.0.next() {
+        match self.any_item() {
             Some(ModuleItem::Unsigned(number) | ModuleItem::Signed(number)) => Ok(number),
             _ => Err(Damaged("an integer is missing")),
         }
@@ -62,7 +95,7 @@ impl ItemReader {
     /// # Errors
     /// See [`Self::unsigned`].
     pub fn double(&mut self) -> Result<f64, Damaged> {
-        match self.0.next() {
+        match self.any_item() {
             Some(ModuleItem::Double(number)) => Ok(number),
             Some(ModuleItem::Float(number)) => Ok(number.into()),
             _ => Err(Damaged("a floating-point number is missing")),
@@ -74,7 +107,7 @@ impl ItemReader {
     /// # Errors
     /// See [`Self::unsigned`].
     pub fn text(&mut self) -> Result<Vec<u8>, Damaged> {
-        match self.0.next() {
+        match self.any_item() {
             Some(ModuleItem::Text(text)) => Ok(text),
             _ => Err(Damaged("a string is missing")),
         }

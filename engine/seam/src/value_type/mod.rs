@@ -18,6 +18,7 @@ mod delta;
 mod directory;
 mod id;
 mod items;
+mod packed_items;
 mod pages;
 
 pub use delta::Draft;

@@ -169,26 +169,39 @@ impl Ring {
     /// keeps waits out of the system's I/O wait statistics, where the kernel has it.
     fn register(&mut self) {
         const REGISTER_RING_FDS: libc::c_uint = 20;
-        let fd = self.ring.as_raw_fd();
-        let data = u64::try_from(fd).expect("descriptors are not negative");
-        let mut argument = Registration {
-            offset: u32::MAX,
-            reserved: 0,
-            data,
-        };
-
-        let pointer = &raw mut argument;
-        let call = libc::SYS_io_uring_register;
-        let op = REGISTER_RING_FDS;
-        let count = 1_u32;
-        // SAFETY: the argument is one entry of the layout that the operation reads and writes.
-        if unsafe { libc::syscall(call, fd, op, pointer, count) } == 1 {
-            self.registered = RawFd::try_from(argument.offset).ok();
-        }
+        const ANY_INDEX: u32 = u32::MAX;
+        let fd = u64::try_from(self.ring.as_raw_fd()).expect("descriptors are not negative");
+        let index = self.change_registration(REGISTER_RING_FDS, ANY_INDEX, fd);
+        self.registered = index.and_then(|index| RawFd::try_from(index).ok());
 
         if self.ring.params().is_feature_no_iowait() {
             self.wait_flags |= EnterFlags::NO_IOWAIT;
         }
+    }
+
+    /// Undoes [`Self::register`]. Otherwise the kernel would keep the closed ring until this thread ends.
+    fn unregister(&mut self) {
+        const UNREGISTER_RING_FDS: libc::c_uint = 21;
+        if let Some(index) = self.registered.take() {
+            self.change_registration(UNREGISTER_RING_FDS, index.cast_unsigned(), 0);
+        }
+    }
+
+    /// Changes an entry of this thread's table of rings. Returns its index, or `None` if the kernel refuses.
+    fn change_registration(&self, op: libc::c_uint, offset: u32, data: u64) -> Option<u32> {
+        let mut argument = Registration {
+            offset,
+            reserved: 0,
+            data,
+        };
+
+        let fd = self.ring.as_raw_fd();
+        let pointer = &raw mut argument;
+        let call = libc::SYS_io_uring_register;
+        let count = 1_u32;
+        // SAFETY: the argument is one entry of the layout that both operations read and write.
+        let changed = unsafe { libc::syscall(call, fd, op, pointer, count) };
+        (changed == 1).then_some(argument.offset)
     }
 
     /// Counters of system calls, submissions and completions.
@@ -272,19 +285,23 @@ impl Ring {
 
     /// Completes once when `socket` is writable: its connection attempt has ended, or it has room to send.
     pub(crate) fn watch_writable(&mut self, socket: BorrowedFd<'_>, token: u64) {
-        let fd = types::Fd(socket.as_raw_fd());
-        let events = libc::POLLOUT.cast_unsigned();
-        let entry = opcode::PollAdd::new(fd, events.into()).build();
-        self.start_request(&entry.user_data(token));
+        self.poll(socket, libc::POLLOUT, false, token);
+    }
+
+    /// Completes whenever the state of `socket` changes in a way that may make it writable, until it is cancelled.
+    pub(crate) fn keep_watching_writable(&mut self, socket: BorrowedFd<'_>, token: u64) {
+        self.poll(socket, libc::POLLOUT, true, token);
     }
 
     /// Completes whenever something is written to `fd`, even if `fd` is never read.
     pub(crate) fn watch_readable(&mut self, fd: BorrowedFd<'_>, token: u64) {
-        let events = libc::POLLIN.cast_unsigned();
-        let poll = opcode::PollAdd::new(types::Fd(fd.as_raw_fd()), events.into());
-        // Every kernel with buffer rings has multishot poll, even if it lacks other multishot requests.
-        let entry = poll.multi(true).build();
-        self.start_request(&entry.user_data(token));
+        self.poll(fd, libc::POLLIN, true, token);
+    }
+
+    /// Every kernel with buffer rings has multishot poll, even if it lacks other multishot requests.
+    fn poll(&mut self, fd: BorrowedFd<'_>, events: libc::c_short, is_multishot: bool, token: u64) {
+        let poll = opcode::PollAdd::new(types::Fd(fd.as_raw_fd()), events.cast_unsigned().into());
+        self.start_request(&poll.multi(is_multishot).build().user_data(token));
     }
 
     /// Cancels the request with this token. The request still completes one last time.
@@ -525,6 +542,7 @@ impl Ring {
 impl Drop for Ring {
     fn drop(&mut self) {
         let is_quiet = self.in_flight.requests_in_flight == 0 || self.cancel_and_wait().is_ok();
+        self.unregister();
         // SAFETY: the ring is not used again. Dropped first: it refers to the pool.
         unsafe { ManuallyDrop::drop(&mut self.ring) };
         if is_quiet {

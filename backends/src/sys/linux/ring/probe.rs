@@ -179,6 +179,13 @@ mod tests {
 
     #[test]
     #[ignore = "needs io_uring"]
+    fn closed_ring_leaves_its_registration_to_the_next() {
+        let index_of_new_ring = || Ring::open(RingFeatures::ALL).unwrap().registered;
+        assert_eq!([index_of_new_ring(), index_of_new_ring()], [Some(0); 2]);
+    }
+
+    #[test]
+    #[ignore = "needs io_uring"]
     fn ring_can_be_dropped_with_requests_in_flight() {
         let mut ring = Ring::open(RingFeatures::ALL).unwrap();
         let (near, _far) = pair().unwrap();

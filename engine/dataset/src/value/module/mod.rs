@@ -11,8 +11,8 @@ use super::restore::BuiltValue;
 use super::{TAG_MODULE, Value};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
 use dovetail_seam::value_type::{
-    Damaged, ItemReader, LoadDirectory, ModuleId, ModuleItem, ModuleType, ModuleValue,
-    PACKED_BYTES_MAX, TypeName,
+    Damaged, ItemReader, LoadDirectory, ModuleId, ModuleType, ModuleValue, PACKED_BYTES_MAX,
+    TypeName,
 };
 use std::any::Any;
 use std::fmt;
@@ -134,13 +134,16 @@ impl ModuleTypes {
     pub(crate) fn load(
         &self,
         id: ModuleId,
-        items: Vec<ModuleItem>,
+        mut items: ItemReader,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, Damaged> {
         let value = match self.reader_of(id) {
-            None => Box::new(Opaque::new(id, items)),
+            None => {
+                let mut all = Vec::with_capacity(items.left());
+                all.extend(std::iter::from_fn(|| items.any_item()));
+                Box::new(Opaque::new(id, all))
+            }
             Some(module_type) => {
-                let mut items = ItemReader::new(items);
                 let value = (module_type.load)(id.version(), &mut items)?;
                 if items.left() > 0 {
                     return Err(Damaged("there are items after its end"));

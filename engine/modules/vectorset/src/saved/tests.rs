@@ -88,15 +88,17 @@ fn old_items(elements: [(&str, u64, u64); 2]) -> Vec<ModuleItem> {
 }
 
 #[test]
-fn the_oldest_form_is_loaded() {
-    let set = loaded(old_items([("a", 9, 4), ("b", 4, 9)])).unwrap();
-    set.check();
-    let links: Vec<_> = set
-        .graph()
-        .neighbours(0, 0)
-        .map(|near| set.name(near.node()))
-        .collect();
-    assert_eq!((set.m(), links), (16, vec![&b"b"[..]]));
+fn the_oldest_form_is_loaded_with_ids_of_any_size() {
+    for (a, b) in [(9, 4), (0, 1 << 31), (1 << 32 | 1, 1), (u64::MAX, 1 << 31)] {
+        let set = loaded(old_items([("a", a, b), ("b", b, a)])).unwrap();
+        set.check();
+        let links: Vec<_> = set
+            .graph()
+            .neighbours(0, 0)
+            .map(|near| set.name(near.node()))
+            .collect();
+        assert_eq!((set.m(), links), (16, vec![&b"b"[..]]), "{a} and {b}");
+    }
 }
 
 #[test]

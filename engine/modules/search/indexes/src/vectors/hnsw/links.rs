@@ -153,6 +153,13 @@ impl Links {
         }
     }
 
+    /// The same as [`Self::of`], for a change.
+    pub(super) fn of_mut(&mut self, node: Node, level: usize) -> &mut [Node] {
+        let row = self.row_mut(node, level);
+        let len = row[0] as usize;
+        &mut row[1..=len]
+    }
+
     /// Removes the halves of links of `node` that are repeated, or have no other half. Call it for all nodes after
     /// [`Self::add`] was used.
     pub(super) fn keep_mutual(&mut self, node: Node) {

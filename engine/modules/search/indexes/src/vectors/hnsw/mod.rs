@@ -404,6 +404,22 @@ impl<F: Measure> Hnsw<F> {
         node
     }
 
+    /// Replaces each number that [`Self::load`] was given for a link by the node that it stands for. So a loader need not
+    /// know all nodes before it adds the first.
+    ///
+    /// # Errors
+    /// The first error of `node_of`.
+    pub fn resolve_links<E>(&mut self, node_of: impl Fn(u32) -> Result<Node, E>) -> Result<(), E> {
+        for node in (0..).take(self.len()) {
+            for level in 0..=self.level(node) {
+                for link in self.links.of_mut(node, level) {
+                    *link = node_of(*link)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Links two nodes, unless that would damage the graph. Returns whether it did.
     pub(super) fn try_connect(&mut self, one: Node, other: Node, level: usize) -> bool {
         let fits =
