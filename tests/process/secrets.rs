@@ -55,6 +55,49 @@ fn config_rewrite_skips_values_that_still_come_from_the_environment(setup: &Setu
     Ok(())
 }
 
+fn the_line_of_the_default_user_gets_its_password_from_the_environment(
+    setup: &Setup,
+) -> Result<()> {
+    // Redis writes this line into every file that it rewrites.
+    let mut text = "user default on nopass ~* &* +@all\n".to_owned();
+    let mut earlier = "anything";
+    for password in ["first-secret", "second-secret"] {
+        let launch = setup.launch().config(&text);
+        let server = launch.env("DOVETAIL_REQUIREPASS", password).start()?;
+        let mut client = server.client()?;
+        ensure!(client.say("DBSIZE")?.is_error());
+        ensure!(client.call(&["AUTH", "default", earlier])?.is_error());
+        client.expect(&format!("AUTH {password}"), "+OK\r\n")?;
+
+        client.expect("ACL SETUSER default -keys", "+OK\r\n")?;
+        client.expect("CONFIG REWRITE", "+OK\r\n")?;
+        let file = std::fs::read_to_string(server.dir().join("server.conf"))?;
+        text = Vec::from_iter(file.lines().filter(|line| line.starts_with("user "))).concat();
+        ensure!(
+            text == "user default on sanitize-payload ~* &* +@all -keys",
+            "{file}"
+        );
+        earlier = password;
+    }
+    Ok(())
+}
+
+fn acl_save_keeps_the_hash_of_a_password_from_the_environment(setup: &Setup) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path().join("users.acl");
+    std::fs::write(&path, "user default on nopass ~* &* +@all\n")?;
+    let launch = setup.launch().option("aclfile", &path.to_string_lossy());
+    let server = launch.env("DOVETAIL_REQUIREPASS", "secret").start()?;
+
+    let mut client = server.client()?;
+    for command in ["AUTH secret", "ACL LOAD", "ACL SAVE"] {
+        client.expect(command, "+OK\r\n")?;
+    }
+    let file = std::fs::read_to_string(path)?;
+    ensure!(file.contains(" #2bb80d537b1da3e3"), "{file}");
+    Ok(())
+}
+
 fn an_empty_variable_does_not_remove_the_password(setup: &Setup) -> Result<()> {
     let launch = setup.launch().env("DOVETAIL_REQUIREPASS", "");
     let server = launch.config("requirepass older\n").start()?;
@@ -106,6 +149,8 @@ fn a_line_break_in_an_address_forges_no_line(setup: &Setup) -> Result<()> {
 one_poller!(
     the_server_takes_the_password_from_the_environment,
     config_rewrite_skips_values_that_still_come_from_the_environment,
+    the_line_of_the_default_user_gets_its_password_from_the_environment,
+    acl_save_keeps_the_hash_of_a_password_from_the_environment,
     an_empty_variable_does_not_remove_the_password,
     a_password_that_the_primary_repeats_is_not_logged,
     a_line_break_in_an_address_forges_no_line,

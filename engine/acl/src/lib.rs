@@ -35,7 +35,7 @@ pub use rules::UserError;
 pub use selector::{KeyAccess, Selector};
 pub use user::{DEFAULT_USER, User};
 
-use dovetail_config::{PubsubDefault, Security};
+use dovetail_config::{Config, PubsubDefault, Security};
 use selector::is_space_or_nul;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -127,12 +127,30 @@ impl Acl {
     }
 
     /// The `user` lines for a configuration file, without the keyword `user`. The default user needs no line if
-    /// `requirepass` alone describes it.
+    /// `requirepass` alone describes it, and its line omits a password that [`Self::apply_environment`] restores.
     #[must_use]
-    pub fn config_lines(&self, security: &Security) -> Vec<Vec<u8>> {
-        let default = User::open(&self.catalog, security.requirepass.expose());
+    pub fn config_lines(&self, config: &Config) -> Vec<Vec<u8>> {
+        let default = User::open(&self.catalog, config.security.requirepass.expose());
         let users = self.users().filter(|user| ***user != default);
-        users.map(|user| file::config_line(user)).collect()
+
+        // In the file, the hash could be cracked, and would outlive a change of the variable.
+        let line = |user: &Rc<User>| match password_from_environment(config) {
+            Some(password) if user.name() == DEFAULT_USER && user.has_only_password(password) => {
+                file::config_line(&user.without_passwords())
+            }
+            _ => file::config_line(user),
+        };
+        users.map(line).collect()
+    }
+
+    /// Gives the default user the password from the environment, unless its line has one. Redis writes a line with
+    /// `nopass` into every file that it rewrites, which would leave the server open.
+    pub fn apply_environment(&mut self, config: &Config) {
+        if let Some(password) = password_from_environment(config)
+            && self.default_user().password_hashes().next().is_none()
+        {
+            self.set_default_password(password);
+        }
     }
 
     /// All users, sorted by name.
@@ -208,6 +226,13 @@ impl Acl {
         user.set_only_password(password);
         self.users.insert(DEFAULT_USER.into(), Rc::new(user));
     }
+}
+
+fn password_from_environment(config: &Config) -> Option<&[u8]> {
+    let password = config.security.requirepass.expose();
+    config
+        .is_from_environment("requirepass")
+        .then_some(password)
 }
 
 /// Checks a `user` line of a configuration file: the name and the rules.

@@ -318,12 +318,12 @@ fn requirepass_is_the_only_password_of_the_default_user() {
     let mut acl = Acl::new(catalog(), &config.security).unwrap();
     assert!(acl.default_user().needs_login());
     assert!(acl.authenticate(b"default", b"a").is_some());
-    assert_eq!(acl.config_lines(&config.security), Vec::<Vec<u8>>::new());
+    assert_eq!(acl.config_lines(&config), Vec::<Vec<u8>>::new());
     acl.set_default_password(b"b");
     assert!(acl.authenticate(b"default", b"a").is_none());
     acl.set_default_password(b"");
     assert!(!acl.default_user().needs_login());
-    let lines = acl.config_lines(&config.security);
+    let lines = acl.config_lines(&config);
     assert_eq!(
         lines,
         [b"default on nopass sanitize-payload ~* &* +@all".to_vec()]
@@ -387,7 +387,7 @@ fn lines_of_the_configuration_define_users() {
 fn words_are_quoted_in_lines_of_the_configuration() {
     let mut acl = acl();
     set(&mut acl, "~a\"b").unwrap();
-    let lines = acl.config_lines(&Security::default());
+    let lines = acl.config_lines(&Config::default());
     let expected = b"u off sanitize-payload \"~a\\\"b\" resetchannels -@all".to_vec();
     assert_eq!(lines, [expected]);
 }

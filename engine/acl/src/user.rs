@@ -62,6 +62,17 @@ impl User {
         }
     }
 
+    pub(super) fn has_only_password(&self, password: &[u8]) -> bool {
+        self.passwords == [hash(password)]
+    }
+
+    pub(super) fn without_passwords(&self) -> Self {
+        Self {
+            passwords: Vec::new(),
+            ..self.clone()
+        }
+    }
+
     /// The name with which clients log in.
     #[must_use]
     pub fn name(&self) -> &[u8] {

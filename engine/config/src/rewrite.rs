@@ -97,7 +97,9 @@ impl Config {
         self.from_environment.insert(name, value);
     }
 
-    fn is_from_environment(&self, name: &str) -> bool {
+    /// Whether the directive `name` still has the value that an environment variable has given it.
+    #[must_use]
+    pub fn is_from_environment(&self, name: &str) -> bool {
         let given = self.from_environment.get(name);
         given.is_some_and(|given| self.has_value(name, given) == Some(true))
     }

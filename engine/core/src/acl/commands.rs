@@ -185,6 +185,7 @@ fn load(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         text.map_err(|why| why.to_string())
     });
     loaded.map_err(|why| CmdError::text(format!("ERR {why}")))?;
+    ctx.acl.apply_environment(ctx.config);
     update_users(ctx);
     ctx.reply.ok();
     Ok(())

@@ -252,7 +252,7 @@ pub(super) fn rewrite_file(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Outcome
 pub(super) fn rewrite_quietly(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Result<(), HostError> {
     let config = &*ctx.config;
     let users = if config.security.aclfile.is_empty() {
-        ctx.acl.config_lines(&config.security)
+        ctx.acl.config_lines(config)
     } else {
         Vec::new()
     };

@@ -12,8 +12,11 @@ pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
     let is_secret: fn(&Args<'_>, usize) -> bool = match &*row.full_name {
         "auth" | "nodeauth" => |_, index| index > 0,
         "acl|setuser" | "acl|getuser" | "acl|deluser" => |_, index| index > 1,
-        // These quote another command, which may be AUTH or MIGRATE.
-        "acl|dryrun" | "command|getkeys" | "command|getkeysandflags" => follows_login_word,
+        // These quote another command, which may have a password.
+        "acl|dryrun" => |args, index| is_quoted_secret(args, 3, index),
+        "command|getkeys" | "command|getkeysandflags" => {
+            |args, index| is_quoted_secret(args, 2, index)
+        }
         "hello" => is_hello_password,
         "migrate" => is_migrate_password,
         "config|set" => is_secret_setting,
@@ -29,8 +32,12 @@ pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
     Some(OwnedArgs::from_argv(&words.collect::<Vec<_>>()))
 }
 
-/// Whether an earlier argument announces a password.
-fn follows_login_word(args: &Args<'_>, index: usize) -> bool {
+/// Whether this argument may be a password of the command whose name is the argument `start`.
+fn is_quoted_secret(args: &Args<'_>, start: usize, index: usize) -> bool {
+    if index > start + 1 && (is(args.get(start), "config") || is(args.get(start), "acl")) {
+        return true;
+    }
+
     // All arguments are tested, so look back only as far as a user and a password reach.
     let mut earlier = (index.saturating_sub(2)..index).map(|before| args.get(before));
     earlier.any(|arg| is(arg, "auth") || is(arg, "auth2"))
@@ -108,6 +115,14 @@ mod tests {
                 "CONFIG SET requirpass (redacted)",
             ),
             ("ACL DRYRUN u AUTH pw", "ACL DRYRUN u AUTH (redacted)"),
+            (
+                "ACL DRYRUN u CONFIG SET requirepass pw",
+                "ACL DRYRUN u CONFIG SET (redacted) (redacted)",
+            ),
+            (
+                "COMMAND GETKEYS ACL SETUSER u >pw",
+                "COMMAND GETKEYS ACL SETUSER (redacted) (redacted)",
+            ),
             ("ACL setuser bob >pw", "ACL setuser (redacted) (redacted)"),
             (
                 "MIGRATE h 1 k 0 5 COPY AUTH auth2 REPLACE AUTH2 u p",

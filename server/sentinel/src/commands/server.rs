@@ -98,9 +98,8 @@ pub(super) fn shutdown(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
 /// Saves the users in the configuration file after a client has changed them, unless there is an ACL file. A
 /// sentinel has no CONFIG REWRITE that would do this.
 pub(super) fn save_users(ctx: &ServerCtx<'_>) {
-    let security = &ctx.config.security;
-    if security.aclfile.is_empty() {
-        let lines = ctx.acl.config_lines(security);
+    if ctx.config.security.aclfile.is_empty() {
+        let lines = ctx.acl.config_lines(ctx.config);
         monitor_of(ctx.host).state.file.note_users(lines);
     }
 }
