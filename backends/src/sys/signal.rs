@@ -94,6 +94,32 @@ pub fn install(waker: &Arc<Waker>) -> Result<(), SystemError> {
     ignore_broken_pipes()
 }
 
+/// Like [`install`], but SIGHUP stays ignored in a program that `nohup` has started.
+///
+/// # Errors
+/// Never on Linux, short of a broken kernel.
+pub fn install_respecting_nohup(waker: &Arc<Waker>) -> Result<(), SystemError> {
+    // SAFETY: all-zero bytes are a valid value of this plain structure.
+    let mut former: libc::sigaction = unsafe { std::mem::zeroed() };
+    // SAFETY: a null pointer changes nothing, and the other one refers to the structure above.
+    let done = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut former) };
+    checked("sigaction", done)?;
+
+    install(waker)?;
+    if former.sa_sigaction == libc::SIG_IGN {
+        set_handler(libc::SIGHUP, libc::SIG_IGN)?;
+    }
+    Ok(())
+}
+
+/// Ignores SIGTSTP, so that Ctrl-Z does not suspend the process.
+///
+/// # Errors
+/// Never on Linux, short of a broken kernel.
+pub fn ignore_suspension() -> Result<(), SystemError> {
+    set_handler(libc::SIGTSTP, libc::SIG_IGN)
+}
+
 /// Ignores SIGPIPE: writing to a pipe without a reader then returns an error instead of ending the process.
 pub(crate) fn ignore_broken_pipes() -> Result<(), SystemError> {
     set_handler(libc::SIGPIPE, libc::SIG_IGN)

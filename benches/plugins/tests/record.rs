@@ -53,7 +53,8 @@ fn record(server: &Server, args: &[&str], traffic: impl FnOnce()) -> String {
     while !text.contains("Recording for") && output.read_line(&mut text).expect("text") > 0 {}
     if text.contains("Recording for") {
         traffic();
-        let stop = format!("kill -TERM {}", recorder.id());
+        // A recorder that obeys Ctrl-Z would never end.
+        let stop = format!("kill -TSTP {0} && kill -TERM {0}", recorder.id());
         Command::new("sh")
             .args(["-c", &stop])
             .status()

@@ -158,7 +158,7 @@ fn observation_time(minutes: f64) -> Result<Duration> {
 
 /// Shows a progress bar. The result returns true until `time` is over, or a signal arrives.
 fn countdown(time: Duration) -> Result<impl FnMut() -> bool> {
-    signal::install(&Arc::new(Waker::new()?))?;
+    signal::install_respecting_nohup(&Arc::new(Waker::new()?))?;
     let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {eta} left")?;
     let bar = ProgressBar::new(time.as_secs())
         .with_style(style)

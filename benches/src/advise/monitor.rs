@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use dovetail_backends::sys::signal;
 use dovetail_testkit::Value;
 
 use crate::load::{Client, Endpoint};
@@ -84,6 +85,9 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn start(endpoint: &Endpoint, backlog_limit: u64) -> Result<Self> {
+        // While this process is suspended, the unread output would grow, and make the server evict keys.
+        signal::ignore_suspension()?;
+
         let mut stream = Client::connect(endpoint)?;
         let backlog = Backlog {
             client_id: stream.call_for_number(&["CLIENT", "ID"])?.to_string(),

@@ -10,7 +10,7 @@ use dovetail_backends::sys::signal::{self, Arrived};
 /// From now on, a signal only makes [`has_arrived`] true. A second Ctrl-C before anything has asked for the first still ends
 /// the process, which then seems to be stuck.
 pub(crate) fn catch() -> Result<()> {
-    Ok(signal::install(&Arc::new(Waker::new()?))?)
+    Ok(signal::install_respecting_nohup(&Arc::new(Waker::new()?))?)
 }
 
 /// Whether the user has asked the run to end. A terminal sends Ctrl-C to the servers too, so what was being measured then is void.
