@@ -211,7 +211,12 @@ impl<'c> Shard<'c> {
     }
 
     fn rewrite(&mut self, node: NodeId) {
-        self.cluster.ask(node, &["BGREWRITEAOF"]);
+        self.cluster.ask(node, &["BGREWRITEAOF", "FAST"]);
+        self.await_rewrite(node);
+    }
+
+    fn erase(&mut self, node: NodeId) {
+        self.run(node, &["BGREWRITEAOF"]);
         self.await_rewrite(node);
     }
 
@@ -249,7 +254,7 @@ impl<'c> Shard<'c> {
         let (victim, disk) = self.servers[index].clone();
         match self.below(4) {
             0 => self.rewrite(victim),
-            1 => drop(self.cluster.ask(victim, &["BGREWRITEAOF"])),
+            1 => drop(self.cluster.ask(victim, &["BGREWRITEAOF", "FAST"])),
             2 if victim != primary => self.wipe(index),
             _ => {}
         }
@@ -530,29 +535,42 @@ fn a_promoted_replica_with_writes_of_its_own_gives_the_log_a_snapshot() {
 }
 
 #[test]
-fn the_documented_steps_erase_a_deleted_value_from_the_aof_of_a_replica() {
+fn an_erasure_removes_a_deleted_value_from_the_aof_of_a_replica_for_good() {
     run_more(1, 1, &|cluster| {
         let mut shard = Shard::start(cluster, 1);
         let primary = shard.servers[0].0;
         let replica = shard.add_replica(&["rdbcompression no"]);
-        let has_secret = |shard: &mut Shard<'_>| {
+        let has = |shard: &Shard<'_>, text: &str| {
+            let files = aof_files(&shard.servers[1].1);
+            files.iter().any(|(_, bytes)| find(bytes, text).is_some())
+        };
+        let delete_and_rewrite = |shard: &mut Shard<'_>, value: &str| {
+            shard.run(primary, &["SET", "secret", value]);
+            shard.run(primary, &["DEL", "secret"]);
             shard.await_replica(replica);
             shard.rewrite(replica);
-            let files = aof_files(&shard.servers[1].1);
-            files
-                .iter()
-                .any(|(_, bytes)| find(bytes, "hunter2").is_some())
         };
-        shard.run(primary, &["SET", "secret", "hunter2"]);
-        shard.run(primary, &["DEL", "secret"]);
-        assert!(has_secret(&mut shard));
 
-        shard.run(replica, &["CONFIG", "SET", "repl-backlog-size", "16kb"]);
-        shard.run(replica, &["CONFIG", "SET", "repl-backlog-disk-size", "0"]);
-        for _ in 0..16 {
-            shard.run(primary, &["SET", "filler", &"v".repeat(8 << 10)]);
-        }
-        assert!(!has_secret(&mut shard));
+        delete_and_rewrite(&mut shard, "hunter2");
+        assert!(has(&shard, "hunter2"));
+        shard.erase(replica);
+        assert!(!has(&shard, "hunter2"));
+
+        // The backlog in memory still has both values.
+        delete_and_rewrite(&mut shard, "swordfish");
+        assert!(has(&shard, "swordfish") && !has(&shard, "hunter2"));
         Ok(())
+    });
+}
+
+#[test]
+fn an_erasure_keeps_the_writes_that_a_connected_log_lacks() {
+    run_more(2, 1, &|cluster| {
+        let mut shard = Shard::start(cluster, 1);
+        let (primary, _) = shard.write();
+        shard.keep_busy(primary);
+        shard.erase(primary);
+        shard.crash(&[primary]);
+        shard.verify()
     });
 }

@@ -29,8 +29,11 @@ fn build(folder: &Path) -> Result<()> {
     println!("building {COMMIT} in {}", sources.display());
 
     let archive = sources.join("archive.tar");
+    let root = Workspace::find()?.root;
     let mut git = Command::new("git");
-    git.current_dir(Workspace::find()?.root);
+    // The suite runs as root, who may not own the checkout.
+    let trust = format!("safe.directory={}", root.display());
+    git.current_dir(root).args(["-c", &trust]);
     output_of(git.args(["archive", COMMIT, "--output"]).arg(&archive)).context(
         "the previous release is built from git, so a shallow clone needs `git fetch --unshallow`",
     )?;

@@ -370,6 +370,44 @@ mod tests {
         }
     }
 
+    /// Brokers keep messages across upgrades, so these texts must never change.
+    #[test]
+    fn stored_messages_of_version_1_are_read() {
+        const ID: &str = "0123456789012345678901234567890123456789";
+        let read = |headers: &str, payload: &'static [u8]| {
+            let headers = format!("Format=1 Id={ID} {headers}");
+            let header = |name: &str| {
+                let start = format!("{}=", name.strip_prefix("Dovetail-")?);
+                headers.split(' ').find_map(|it| it.strip_prefix(&start))
+            };
+            Message::read(header, &Bytes::from_static(payload))
+        };
+        let at = |offset: u64| Position::parse(&format!("{ID}:{offset}")).unwrap();
+
+        let headers = "Offset=100 Db=3 Next-Db=4 Part=first Epoch=f:3@a Checksum=52d2e126a178a5e0";
+        let expected = Changes {
+            start: at(100),
+            next_db: 4,
+            part: Part::First,
+            bytes: Bytes::from_static(b"*1\r\n"),
+            ..changes()
+        };
+        assert_eq!(read(headers, b"*1\r\n"), Ok(Message::Changes(expected)));
+
+        let headers = format!(
+            "Offset=104 Snapshot=x-7 Snapshot-Id={ID} Snapshot-Offset=100 Snapshot-Sequence=12 Begin=2 Checksum=472d8f1734455368"
+        );
+        let expected = Announcement {
+            at: at(104),
+            object: "x-7".to_owned(),
+            snapshot: at(100),
+            next_sequence: 12,
+            begin: 2,
+            epoch: None,
+        };
+        assert_eq!(read(&headers, b""), Ok(Message::Snapshot(expected)));
+    }
+
     #[test]
     fn a_damaged_or_foreign_message_is_refused() {
         let message = Message::Changes(changes());

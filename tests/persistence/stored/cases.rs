@@ -3,11 +3,12 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child};
+use dovetail_tests::durable::{await_field, await_no_child, last_increment};
 use dovetail_tests::process::{ReservedPort, TempDir, free_port};
 use dovetail_tests::replicas::{await_cluster, await_replication, await_same_offset};
 use dovetail_tests::until;
 
+use super::fixture::{read_files, write_files};
 use super::query::NEXT;
 use super::writer::End::{self, Killed, Stopped};
 use super::writer::{Stored, Writer, options};
@@ -18,8 +19,7 @@ const AOF: &str = "appendonly yes";
 const SYNCED: &str = "appendfsync always";
 const CHECKPOINTS: &str = "tiered-store log, persistence-backend checkpoint, maxmemory 100mb";
 /// Small values are cold too, and have pages.
-const ALL_COLD: &str =
-    "appendfsync always, tiered-spill-all yes, tiered-min-value-size 0, \
+const ALL_COLD: &str = "appendfsync always, tiered-spill-all yes, tiered-min-value-size 0, \
     stream-node-max-entries 4, list-max-listpack-size 8, hash-max-listpack-entries 64";
 
 fn snapshot(format: &str, parts: &str, magic: &str) -> Result<Stored> {
@@ -118,9 +118,20 @@ pub(super) fn checkpoint_stopped() -> Result<Stored> {
     let mut writer = Writer::start(CHECKPOINTS, ALL_COLD)?;
     writer.write("", &format!("{EVERY_TYPE} large"))?;
     writer.rewrite("BGREWRITEAOF FAST")?;
-    for key in ["sparse", "set:long", "large:list", "large:fields", "large:zset", "large:stream", "large:series"] {
+    for key in [
+        "sparse",
+        "set:long",
+        "large:list",
+        "large:fields",
+        "large:zset",
+        "large:stream",
+        "large:series",
+    ] {
         let pages = writer.run(&format!("MEMORY TIERS {key} | disk-pages"))?;
-        ensure!(pages.contains("disk-pages") && !pages.contains(":0"), "{key}: {pages}");
+        ensure!(
+            pages.contains("disk-pages") && !pages.contains(":0"),
+            "{key}: {pages}"
+        );
     }
     ensure!(writer.info("tiered_total_deltas")? != "0");
     ensure!(writer.info("tiered_entries_bytes")? != writer.info("tiered_entries_raw_bytes")?);
@@ -164,6 +175,26 @@ pub(super) fn hot_backup() -> Result<Stored> {
     writer.end(Killed)?.only(folder, folder)
 }
 
+/// The small files that remember a dropped tail and the last hot backup.
+pub(super) fn markers() -> Result<Stored> {
+    let mut first = Writer::start(AOF, SYNCED)?;
+    first.run("SET kept 1")?;
+    let dir = TempDir::new()?;
+    write_files(dir.path(), &first.end(Killed)?.files)?;
+    let path = last_increment(dir.path())?;
+    fs::write(&path, [&fs::read(&path)?[..], b"damage\r\n"].concat())?;
+
+    let own = "aof-load-corrupt-tail-max-size 100";
+    let mut writer = Writer::start_in(dir, free_port()?, &options(AOF), own)?;
+    ensure!(writer.info("master_tail_dropped_at")? != "0");
+    let backup = writer.client.say("HOTBACKUP monday")?.text();
+    fs::remove_dir_all(backup)?;
+
+    writer.query("GET kept");
+    writer.query("INFO | master_tail_dropped_at hotbackup_last_time hotbackup_last_size");
+    writer.end(Killed)
+}
+
 fn unix_second(writer: &mut Writer) -> Result<u64> {
     Ok(writer.client.say("TIME")?.elements()[0].text().parse()?)
 }
@@ -176,7 +207,9 @@ fn history_with(shared: &str, own: &str) -> Result<Stored> {
 
     let second = unix_second(&mut writer)?;
     writer.note(&format!("@restore {second}"));
-    until("the next second", || Ok((unix_second(&mut writer)? > second).then_some(())))?;
+    until("the next second", || {
+        Ok((unix_second(&mut writer)? > second).then_some(()))
+    })?;
     writer.run("FLUSHALL")?;
     until("the history has that second", || {
         let newest: u64 = writer.info("history_newest_time")?.parse()?;
@@ -264,24 +297,24 @@ pub(super) fn replica_killed() -> Result<Stored> {
     replica(Killed)
 }
 
-/// A node without slots, and its ports for clients and for the bus.
-fn start_node(epoch: u32) -> Result<(Writer, String)> {
-    let bus = free_port()?;
+/// Starts a cluster node in `dir`. Also returns its ports for clients and for the bus.
+fn start_node(dir: TempDir) -> Result<(Writer, String)> {
+    let (port, bus) = (free_port()?, free_port()?);
     let shared = format!(
         "{AOF}, cluster-enabled yes, cluster-port {bus}, cluster-allow-reads-when-down yes"
     );
-    let mut node = Writer::start(&shared, SYNCED)?;
-    node.run(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}"))?;
+    let mut node = Writer::start_in(dir, port, &options(&shared), SYNCED)?;
 
     node.query("CLUSTER MYID");
     node.query("CLUSTER INFO | cluster_known_nodes cluster_slots_assigned cluster_my_epoch cluster_current_epoch");
-    let ports = format!("{} {bus}", node.server.port());
-    Ok((node, ports))
+    Ok((node, format!("{port} {bus}")))
 }
 
 pub(super) fn cluster_node() -> Result<Stored> {
-    let (mut node, ports) = start_node(3)?;
-    let (mut other, other_ports) = start_node(5)?;
+    let (mut node, ports) = start_node(TempDir::new()?)?;
+    let (mut other, other_ports) = start_node(TempDir::new()?)?;
+    node.run("CLUSTER SET-CONFIG-EPOCH 3")?;
+    other.run("CLUSTER SET-CONFIG-EPOCH 5")?;
     node.run("CLUSTER ADDSLOTSRANGE 8192 16383")?;
     other.run("CLUSTER ADDSLOTSRANGE 0 8191")?;
     node.run(&format!("CLUSTER MEET 127.0.0.1 {other_ports}"))?;
@@ -289,30 +322,32 @@ pub(super) fn cluster_node() -> Result<Stored> {
 
     node.note(&format!("@ports {ports} {other_ports}"));
     node.write("{a}", "few")?;
-    node.query("CLUSTER SHARDS | slots nodes id port role");
+    // A longer reply would be hashed, with the ports that a copy changes.
+    node.query("CLUSTER SHARDS | nodes id");
+    node.query("CLUSTER SHARDS | slots nodes port role");
     node.end(Stopped)
 }
 
-/// Only the journal has the slots, as after a crash while `nodes.conf` is being replaced.
+/// Only the journal has the slots, because the node has failed to replace `nodes.conf`, and has exited.
 pub(super) fn cluster_journal() -> Result<Stored> {
-    let (mut node, _) = start_node(3)?;
+    let (mut node, _) = start_node(TempDir::new()?)?;
+    node.run("CLUSTER SET-CONFIG-EPOCH 3")?;
     node.run("CLUSTER SAVECONFIG")?;
     let file = node.server.dir().join("nodes.conf");
     let before = fs::read(&file)?;
     fs::create_dir(file.with_added_extension(format!("{}.tmp", node.server.pid())))?;
-    node.run("CLUSTER ADDSLOTSRANGE 100 199")?;
-    until("the journal has the slots", || {
-        let journal = fs::read(file.with_added_extension("journal"))?;
-        Ok(String::from_utf8_lossy(&journal)
-            .contains("100-199")
-            .then_some(()))
-    })?;
+    node.client
+        .send(&["CLUSTER", "ADDSLOTSRANGE", "100", "199"])?;
+    node.server.wait_exit()?;
     ensure!(fs::read(&file)? == before);
 
+    let files = read_files(node.server.dir())?;
+    let (mut restarted, ports) = start_node(node.server.into_dir())?;
     // The journal has the checksum of `nodes.conf`, whose ports must therefore stay. A lone node connects to none of them.
-    node.note("@option cluster-port BUS");
-    node.note("@ports OWN BUS");
-    node.end(Killed)
+    restarted.note(&format!("@ports {ports}"));
+    let Stored { contents, .. } = restarted.end(Killed)?;
+    ensure!(contents.contains("cluster_slots_assigned:100"));
+    Ok(Stored { files, contents })
 }
 
 pub(super) fn quorum_member() -> Result<Stored> {
@@ -323,10 +358,11 @@ pub(super) fn quorum_member() -> Result<Stored> {
     ];
     let ports = ports.each_ref().map(ReservedPort::number);
     let list = ports.map(|port| format!("127.0.0.1:{port}")).join(" ");
+    let shared = options("enable-debug-command yes");
     let mut members = Vec::new();
     for port in ports {
         let own = format!("quorum-members {list}");
-        members.push(Writer::start_in(TempDir::new()?, port, "", &own)?);
+        members.push(Writer::start_in(TempDir::new()?, port, &shared, &own)?);
     }
     let index = until("a primary", || {
         Ok(members
@@ -337,7 +373,9 @@ pub(super) fn quorum_member() -> Result<Stored> {
     // The readers are configured with two wrong members, which the list in the file overrides.
     let mut primary = members.remove(index);
     let own = primary.server.port();
-    primary.note(&format!("@option quorum-members 127.0.0.1:{own} 127.0.0.1:A 127.0.0.1:B"));
+    primary.note(&format!(
+        "@option quorum-members 127.0.0.1:{own} 127.0.0.1:A 127.0.0.1:B"
+    ));
     let others = members
         .iter()
         .map(|member| member.server.port().to_string());
@@ -347,9 +385,10 @@ pub(super) fn quorum_member() -> Result<Stored> {
     ));
 
     primary.query("CONFIG GET quorum-members");
-    primary.query("INFO replication | quorum_id quorum_shard quorum_position quorum_has_vote");
-    primary.query("READONLY");
-    primary.write("", "few")?;
+    primary.query("INFO replication | quorum_id quorum_shard quorum_position quorum_complete");
+    // Without the other members, it refuses all reads but this one.
+    primary.run("MSET first 1 second 2")?;
+    primary.query("DEBUG DIGEST");
     primary.end(Killed)
 }
 

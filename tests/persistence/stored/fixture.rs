@@ -47,7 +47,7 @@ pub(super) fn read_files(root: &Path) -> Result<Files> {
     Ok(files)
 }
 
-fn write_files(root: &Path, files: &Files) -> Result<()> {
+pub(super) fn write_files(root: &Path, files: &Files) -> Result<()> {
     for (name, bytes) in files {
         let path = root.join(name);
         fs::create_dir_all(path.parent().context("a directory")?)?;

@@ -35,7 +35,7 @@ macro_rules! cases {
 cases! {
     snapshot_redis7, snapshot_redis8, snapshot_redis88, snapshot_valkey9, snapshot_with_every_type,
     hybrid_stopped, hybrid_killed, aof_stopped, aof_killed, direct_stopped, direct_killed,
-    checkpoint_stopped, checkpoint_killed, hot_backup, history, history_of_checkpoints,
+    checkpoint_stopped, checkpoint_killed, hot_backup, markers, history, history_of_checkpoints,
     backlog_stopped, backlog_killed, replica_stopped, replica_killed,
     cluster_node, cluster_journal, quorum_member, sentinel, acl_file, rewritten_config,
 }
