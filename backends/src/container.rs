@@ -79,21 +79,33 @@ fn free_below(root: &Path) -> Option<u64> {
     let version_2 = folders(root, &groups, &mounts, Hierarchy::Unified);
     let version_1 = folders(root, &groups, &mounts, Hierarchy::Of("memory"));
 
-    // The page cache does not count as used, because the kernel can reclaim it.
     let free = [
         number_after(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
-        free_in_groups(&version_2, memory_max_or_high, "anon "),
-        free_in_groups(&version_1, memory_limit, "total_rss "),
+        free_in_groups(&version_2, memory_max_or_high, "memory.current", ""),
+        free_in_groups(&version_1, memory_limit, "memory.usage_in_bytes", "total_"),
     ];
     free.into_iter().flatten().min()
 }
 
-/// The fewest bytes that any of these control groups has left below its `limit`. `used` names the line of `memory.stat`
-/// with the bytes in use.
-fn free_in_groups(folders: &[PathBuf], limit: fn(&Path) -> Option<u64>, used: &str) -> Option<u64> {
+/// The fewest bytes that any of these control groups has left below its `limit`. The file `usage` has all bytes in use, also
+/// those of sockets, page tables and a tmpfs. The lines of `memory.stat` that cover child groups begin with `prefix`.
+fn free_in_groups(
+    folders: &[PathBuf],
+    limit: fn(&Path) -> Option<u64>,
+    usage: &str,
+    prefix: &str,
+) -> Option<u64> {
     let free = folders.iter().filter_map(|folder| {
+        let limit = limit(folder)?;
+
+        // The page cache does not count as used, because the kernel can reclaim it.
         let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-        Some(limit(folder)?.saturating_sub(number_after(&stat, used).unwrap_or(0)))
+        let cached: u64 = ["active_file ", "inactive_file "]
+            .iter()
+            .filter_map(|name| number_after(&stat, &format!("{prefix}{name}")))
+            .sum();
+        let used = number_in(&folder.join(usage))?.saturating_sub(cached);
+        Some(limit.saturating_sub(used))
     });
     free.min()
 }
@@ -260,7 +272,7 @@ mod tests {
     #[test]
     fn version_1_shows_the_limit_of_a_task_around_the_container() {
         let mounts = "36 32 0:33 /task/7 /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
-        let stat = "hierarchical_memory_limit 1000\nhierarchical_memsw_limit 2000\ntotal_rss 300\n";
+        let stat = "hierarchical_memory_limit 1000\nhierarchical_memsw_limit 2000\ntotal_active_file 100\n";
         let kernel = Kernel::with(&[
             ("proc/self/cgroup", "4:memory:/task/7\n"),
             ("proc/self/mountinfo", mounts),
@@ -269,6 +281,7 @@ mod tests {
                 "9223372036854771712\n",
             ),
             ("sys/fs/cgroup/memory/memory.stat", stat),
+            ("sys/fs/cgroup/memory/memory.usage_in_bytes", "400\n"),
         ]);
         assert_eq!(kernel.allowance(None), (Some(1000), None));
         assert_eq!(free_below(kernel.0.path()), Some(700));
@@ -320,7 +333,11 @@ mod tests {
                 ("proc/self/mountinfo", MOUNT_2),
                 ("proc/meminfo", "MemTotal: 9 kB\nMemAvailable:   2 kB\n"),
                 ("sys/fs/cgroup/memory.max", limit),
-                ("sys/fs/cgroup/memory.stat", "anon 700\nfile 200\n"),
+                ("sys/fs/cgroup/memory.current", "900\n"),
+                (
+                    "sys/fs/cgroup/memory.stat",
+                    "anon 600\ninactive_file 150\nactive_file 50\n",
+                ),
             ]);
             free_below(kernel.0.path())
         };

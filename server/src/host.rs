@@ -292,6 +292,14 @@ impl ProcessHost for ServerHost {
         }
     }
 
+    fn available_memory(&mut self) -> u64 {
+        self.resources.memory_bytes()
+    }
+
+    fn unused_memory(&mut self) -> Option<u64> {
+        Some(dovetail_backends::container::free_memory_bytes())
+    }
+
     fn cpus(&self) -> u32 {
         let cpus = match self.resources.cpu_percent() {
             0 => std::thread::available_parallelism().map_or(1, |count| count.get() as u64),
@@ -403,6 +411,10 @@ impl AllocatorHost for ServerHost {
     fn purge_memory(&mut self) {
         alloc::purge();
         self.memory_sample = None;
+    }
+
+    fn set_decoding(&mut self, is_decoding: bool) {
+        alloc::set_huge_blocks_temporary(is_decoding);
     }
 
     fn malloc_stats(&mut self) -> String {

@@ -24,6 +24,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::sys::signal;
 use dovetail_config::{Config, FATAL_HEADLINE, Text, TlsAuthClients};
 use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::persistence::shell_word;
 use dovetail_sentinel::Config as SentinelConfig;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -155,10 +156,22 @@ fn serve(
     let Err(error) = run(settings, &launcher) else {
         return Ok(ExitCode::SUCCESS);
     };
-    let line = message(&error);
+    let line = with_checker_path(message(&error));
     log.line(log_event::START_FAILED, &line);
     launcher.report_failure(&line);
     Ok(ExitCode::FAILURE)
+}
+
+/// Makes the command in `line` name the checker beside this program. `PATH` may have none, or one of another version.
+fn with_checker_path(line: String) -> String {
+    let checker = std::env::current_exe().map(|server| server.with_file_name("dovetail-check"));
+    match checker {
+        Ok(path) if path.is_file() => line.replace(
+            "run: dovetail-check ",
+            &format!("run: {} ", shell_word(&path)),
+        ),
+        _ => line,
+    }
 }
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.

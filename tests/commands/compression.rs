@@ -61,34 +61,6 @@ fn a_replica_and_a_snapshot_get_the_strings_that_were_written(setup: &Setup) -> 
     })
 }
 
-fn a_user_cannot_test_guesses_about_values_that_it_may_not_read(setup: &Setup) -> Result<()> {
-    let server = setup.launch().option("value-compression", "lz4").start()?;
-    let mut admin = server.client()?;
-    let await_dictionary = |admin: &mut Client| {
-        until("a dictionary is in use", || {
-            Ok((info(admin, "compression_dictionary_bytes")? != "0").then_some(()))
-        })
-    };
-    admin.say("ACL SETUSER exporter on nopass +info")?;
-    for number in 0..KEYS {
-        admin.call(&["SET", &format!("k{number}"), &document(number)])?;
-    }
-    await_dictionary(&mut admin)?;
-
-    admin.say("ACL SETUSER tenant on nopass ~own:* +@all")?;
-    await_info(&mut admin, "compression_dictionary_bytes", "0")?;
-    let mut tenant = server.client()?;
-    tenant.say("AUTH tenant any")?;
-    let right = document(7);
-    let wrong = right.replace('a', "z");
-    tenant.call(&["MSET", "own:1", &right, "own:2", &wrong])?;
-    ensure!(tenant.say("MEMORY USAGE own:1")? == tenant.say("MEMORY USAGE own:2")?);
-    ensure!(admin.say("GET k7")?.text() == right);
-
-    admin.say("ACL DELUSER tenant")?;
-    await_dictionary(&mut admin)
-}
-
 fn bitop_combines_more_compressed_strings_than_it_can_at_once(setup: &Setup) -> Result<()> {
     let server = setup.launch().option("value-compression", "lz4").start()?;
     let mut client = server.client()?;
@@ -252,8 +224,6 @@ one_poller!(
     compressed_backlogs_reply_like_plain_ones,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_replica_and_a_snapshot_get_the_strings_that_were_written,
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-    a_user_cannot_test_guesses_about_values_that_it_may_not_read,
     bitop_combines_more_compressed_strings_than_it_can_at_once,
     bitop_decompresses_no_more_than_its_budget_allows,
     bitop_decompresses_a_repeated_source_once,

@@ -276,6 +276,35 @@ pub(crate) fn damaged_backup(site: &Site) -> Result<()> {
     ensure_data(&db1.address(6379), &expected)
 }
 
+/// The disk changes a value in the AOF, and later the operator does.
+pub(crate) fn changed_aof(site: &Site) -> Result<()> {
+    const EXAMPLE: &str = "appendonlydir/appendonly.aof.1.incr.aof";
+
+    let no_checkpoints = quoted("backup.md#point-in-time-recovery", "auto-aof-rewrite")?;
+    let db1 = site.start(1, &no_checkpoints.text)?;
+    let expected = populate(db1)?;
+    site.features.await_effect(db1)?;
+    db1.change_folder("/var/lib/dovetail")?;
+    let change_and_follow = |section| -> Result<()> {
+        db1.client()?.expect("SET note first-draft", "+OK\r\n")?;
+        db1.client()?.expect("SET later write", "+OK\r\n")?;
+        let file = db1.run(
+            "systemctl stop dovetail-server; cd /var/lib/dovetail
+             file=$(ls -v appendonlydir/*.incr.aof | tail -n 1)
+             LC_ALL=C sed -i s/first-draft/final-draft/ $file; echo $file",
+        )?;
+        let [block] = blocks(section)?;
+        db1.follow(&block.with(EXAMPLE, &file)?)?;
+        db1.run("systemctl start dovetail-server").map(drop)
+    };
+
+    change_and_follow("backup.md#repair-a-damaged-aof")?;
+    ensure_data(&db1.address(6379), &expected)?;
+
+    change_and_follow("backup.md#edit-the-aof-by-hand")?;
+    db1.client()?.expect("GET note", "$11\r\nfinal-draft\r\n")
+}
+
 pub(crate) fn damaged_value(site: &Site) -> Result<()> {
     let db1 = site.start(1, "tiered-spill-all yes")?;
     let mut expected = populate(db1)?;

@@ -79,6 +79,7 @@ scenarios! {
         ["tiering.md#set-it-up", "backup.md#restore-a-hot-backup/3"] if tiered;
     restore_a_point_in_time: backup::point_in_time, ["backup.md#point-in-time-recovery"];
     repair_a_backup: backup::damaged_backup, ["backup.md#checksums", "backup.md#repair-a-truncated-aof"];
+    repair_an_aof: backup::changed_aof, ["backup.md#repair-a-damaged-aof", "backup.md#edit-the-aof-by-hand"];
     repair_a_value: backup::damaged_value,
         ["backup.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
 

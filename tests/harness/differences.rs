@@ -5,7 +5,6 @@
 
 use std::sync::OnceLock;
 
-use crate::generate::is_blank_bound;
 use crate::scores;
 use crate::setup::Setup;
 use crate::value::Value;
@@ -46,8 +45,6 @@ enum Change {
 }
 
 const CONVERSIONS: &str = "the two servers change the encoding of a collection at other moments";
-const BLANK_BOUNDS: &str =
-    "the oracle parses a bound as 0 if it has no number, or begins with a NUL";
 
 /// All intended differences.
 pub const DIFFERENCES: &[Difference] = &[
@@ -130,50 +127,50 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         command: "ZRANGEBYSCORE",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
         command: "ZREVRANGEBYSCORE",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
         command: "ZCOUNT",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
         command: "ZREMRANGEBYSCORE",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
         command: "ZRANGE",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
         command: "ZRANGESTORE",
-        reason: BLANK_BOUNDS,
+        reason: "the oracle parses a bound that begins with a NUL as 0, because C strings end there",
         change: Change::Also {
             texts: &["ERR min or max is not a float"],
-            when: has_odd_bound,
+            when: has_nul,
         },
     },
     Difference {
@@ -432,10 +429,9 @@ fn has_odd_cursor(args: &[Vec<u8>]) -> bool {
         .is_some_and(|word| word.is_empty() || !word.iter().all(u8::is_ascii_digit))
 }
 
-/// Whether a word contains a NUL, or would be a bound without a number.
-fn has_odd_bound(args: &[Vec<u8>]) -> bool {
-    args.iter()
-        .any(|word| word.contains(&0) || is_blank_bound(word))
+/// Whether a word contains a NUL.
+fn has_nul(args: &[Vec<u8>]) -> bool {
+    args.iter().any(|word| word.contains(&0))
 }
 
 /// Whether CLIENT LIST has a filter twice, or an id that is not a positive number.

@@ -547,6 +547,8 @@ fn a_backup_can_be_on_another_file_system_than_the_aof_or_the_store(setup: &Setu
 
 fn a_truncation_does_not_make_a_damaged_backup_look_intact(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("persistence-backend", "aof");
+    // Only the manifest has a checksum then.
+    let launch = launch.option("aof-checksum", "no");
     let live = launch.option("aof-timestamp-enabled", "yes").start()?;
     live.client()?.expect("SET a document", "+OK\r\n")?;
     let backup = back_up(&live, "first")?;

@@ -80,6 +80,12 @@ fn a_snapshot_keeps_the_format_in_which_its_ids_have_come(setup: &Setup) -> Resu
     send_entries(&mut server.client()?)?;
     ensure!(saved_magic(&server)? == "REDIS0014");
 
+    // Older servers can still restore other keys.
+    let mut client = server.client()?;
+    client.expect("SET plain 1", "+OK\r\n")?;
+    let payload = client.say("DUMP plain")?.text();
+    ensure!(payload.contains("\u{a}\0"), "no RDB 10 in {payload:?}");
+
     let server = start_in_dir(&ours, stop(server)?)?;
     ensure!(saved_magic(&server)? == "REDIS0014");
     server

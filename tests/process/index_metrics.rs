@@ -110,7 +110,7 @@ fn http_clients_see_names_only_if_allowed_and_never_values(setup: &Setup) -> Res
         &text,
         &[
             "\ndovetail_search_indexes 2\n",
-            "\ndovetail_search_documents 2\n",
+            "\ndovetail_search_documents 3\n",
             "\ndovetail_search_queries_total 4\n",
             "\ndovetail_search_progress_ratio 1.00\n",
             "dovetail_condition{name=\"index-failures\"} 1\n",

@@ -29,6 +29,9 @@ one_poller! {
     rewrites_do_not_wait_for_a_replica_forever,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     another_full_resync_does_not_let_rewrites_wait_longer,
+    an_erasure_costs_an_absent_replica_a_full_resync,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    an_erasure_keeps_the_files_for_a_connected_replica_that_lags,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -392,6 +395,46 @@ fn a_damaged_file_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
     ensure_full_resyncs(&primary, "2")
 }
 
+fn an_erasure_costs_an_absent_replica_a_full_resync(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+    let mut client = primary.client()?;
+    await_field(&mut client, "connected_slaves", "0")?;
+    write(&primary)?;
+    rewrite(&primary)?;
+    await_kept_files(&primary, 1)?;
+
+    client.say("BGREWRITEAOF")?;
+    await_no_child(&mut client)?;
+    await_kept_files(&primary, 0)?;
+
+    ensure_same_data(&[&primary, &bring_back(&launch, &primary)?])?;
+    ensure_full_resyncs(&primary, "2")
+}
+
+fn an_erasure_keeps_the_files_for_a_connected_replica_that_lags(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("auto-aof-rewrite-percentage", "0");
+    let primary = launch.start()?;
+    let replica = start_replica(&launch, &primary)?;
+    let mut client = primary.client()?;
+
+    // The buffers of the sockets cannot take all of this.
+    replica.signal("STOP")?;
+    let value = "v".repeat(1 << 20);
+    for _ in 0..64 {
+        client.call(&["SET", "key", &value])?;
+    }
+    client.say("BGREWRITEAOF")?;
+    await_field(&mut client, "aof_last_erasure_status", "waiting")?;
+    ensure!(kept_files(primary.dir())?.len() == 1);
+
+    replica.signal("CONT")?;
+    await_kept_files(&primary, 0)?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure_full_resyncs(&primary, "1")
+}
+
 fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
     let launch = with_aof(setup).option("repl-backlog-disk-size", "500kb");
     let primary = launch.start()?;
@@ -453,7 +496,8 @@ fn a_failed_manual_snapshot_leaves_the_backlog_alone(setup: &Setup) -> Result<()
 fn an_edited_aof_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
     // The record is removed, repeated after its batch, or changed so that the file keeps its length.
     for edited in [String::new(), INCR.repeat(2), INCR.replace("INCR", "DECR")] {
-        let launch = with_aof(setup);
+        // With checksums, the replica would refuse to start.
+        let launch = with_aof(setup).option("aof-checksum", "no");
         let primary = launch.start()?;
         let replica = start_replica(&launch, &primary)?;
         for command in ["INCR visits", "SET later write"] {

@@ -99,7 +99,7 @@ impl Rig {
             self.disk.tick();
             self.server.process.tick();
             self.pass(SECOND_US);
-            if self.number("rdb_bgsave_in_progress") == 0 {
+            if self.ask("INFO").contains("current_save_by:none") {
                 return;
             }
         }
@@ -129,6 +129,19 @@ impl Rig {
         }
         rig.pass(1);
         rig
+    }
+
+    /// A server with a list of 2 MB.
+    fn with_queue() -> Self {
+        let mut rig = Self::new();
+        rig.push_jobs("jobs", 40);
+        rig
+    }
+
+    /// Adds `count` elements of 50 KB to the list `key`.
+    fn push_jobs(&mut self, key: &str, count: usize) {
+        let jobs = format!(" {}", "x".repeat(50_000)).repeat(count);
+        self.ask(&format!("RPUSH {key}{jobs}"));
     }
 
     fn deleted(&self) -> usize {
@@ -175,42 +188,93 @@ fn the_default_saves_although_the_fork_fails() {
 }
 
 #[test]
-fn the_default_forks_for_a_huge_busy_collection_if_that_is_safe() {
-    for command in ["RPUSH huge", "ZADD huge 1", "XADD huge * field"] {
+fn the_default_forks_for_large_values_even_if_a_copy_does_not_fit() {
+    let padding = "x".repeat(30_000);
+    let one_value = |command: &str| (0..40).map(|n| format!("{command} {n}{padding}")).collect();
+    let each_key = |command: &str| -> Vec<String> {
+        (0..40)
+            .map(|n| format!("{command} key{n} {padding}"))
+            .collect()
+    };
+    let cases: [(Vec<String>, bool); 7] = [
+        (one_value("RPUSH huge"), true),
+        (one_value("ZADD huge 1"), true),
+        (one_value("XADD huge * field"), true),
+        (each_key("RPUSH"), true),
+        ([each_key("SET"), each_key("APPEND")].concat(), true),
+        (vec!["SETBIT bits 40000000 1".to_owned()], true),
+        (each_key("SET"), false),
+    ];
+
+    for (commands, forks) in cases {
         let mut rig = Rig::new();
-        let padding = "x".repeat(30_000);
-        for number in 0..200 {
-            rig.send(WRITER, &format!("{command} {number}{padding}"));
+        for command in &commands {
+            rig.ask(command);
         }
-        rig.pass(SECOND_US);
-        rig.server.process.set_used_memory(520 * MB);
-        assert!(rig.saves_with_fork(), "{command}");
+        rig.server.process.set_used_memory(100 * MB);
+        rig.server.process.set_available_memory(90 * MB);
+        let name = &commands[0];
+        assert_eq!(rig.saves_with_fork(), forks, "{name:.20}");
 
-        rig.server.process.set_available_memory(500 * MB);
-        assert!(!rig.saves_with_fork(), "{command}");
-
-        rig.server.process.set_available_memory(9000 * MB);
-        rig.ask("DEL huge");
-        rig.pass(SECOND_US);
-        assert!(!rig.saves_with_fork(), "{command}");
+        rig.ask("FLUSHDB");
+        assert!(!rig.saves_with_fork(), "{name:.20}");
     }
 }
 
 #[test]
-fn the_default_forks_for_a_busy_collection_that_fills_the_machine() {
-    let mut rig = Rig::new();
-    let job = "x".repeat(50_000);
-    for _ in 0..400 {
-        rig.send(WRITER, &format!("RPUSH jobs {job}"));
-    }
-    rig.pass(SECOND_US);
+fn large_values_count_as_soon_as_they_are_loaded_and_until_they_go() {
+    let mut rig = Rig::with_queue();
+    rig.ask("SAVE");
 
-    // The list has 20 MB. Beside much other data, copy-on-write is the greater risk.
-    for (used, available, forks) in [(24, 20, true), (36, 10, false), (60, 50, false)] {
-        rig.server.process.set_used_memory(used * MB);
-        rig.server.process.set_available_memory(available * MB);
-        assert_eq!(rig.saves_with_fork(), forks, "{used} of {available} MB");
-    }
+    let mut rig = Rig::on(rig.disk);
+    rig.server.process.set_used_memory(100 * MB);
+    rig.server.process.set_available_memory(90 * MB);
+    assert!(rig.saves_with_fork());
+    rig.ask("LTRIM jobs 0 0");
+    assert!(!rig.saves_with_fork());
+}
+
+#[test]
+fn a_child_that_exhausts_the_memory_gives_way_to_slices_for_an_hour() {
+    let mut rig = Rig::with_queue();
+    rig.server.process.set_available_memory(160 * MB);
+    rig.server.process.set_unused_memory(11 * MB);
+    rig.begin_save();
+    rig.pass(SECOND_US);
+    assert!(rig.ask("INFO").contains("current_save_by:fork"));
+
+    rig.server.process.set_unused_memory(9 * MB);
+    rig.pass(1000);
+    assert!(rig.ask("INFO").contains("current_save_by:slices"));
+    assert_eq!(rig.ask("RPUSH other job"), ":1\r\n");
+    rig.finish_save();
+    assert!(!rig.has_failed());
+    assert_eq!(rig.number("rdb_saves"), 1);
+
+    rig.server.process.set_unused_memory(100 * MB);
+    assert!(!rig.saves_with_fork());
+    rig.pass(3600 * SECOND_US);
+    assert!(rig.saves_with_fork());
+}
+
+#[test]
+fn a_rewrite_that_begins_again_loses_no_write() {
+    let with_aof = |config: &mut Config| config.persistence.appendonly = true;
+    let mut rig = Rig::with(SimDisk::new(1), with_aof);
+    rig.disk.set_job_steps(0..=0);
+    rig.push_jobs("jobs", 40);
+    rig.server.process.set_available_memory(160 * MB);
+    rig.server.process.set_unused_memory(100 * MB);
+    rig.ask("BGREWRITEAOF");
+    rig.push_jobs("jobs", 1);
+    assert_eq!(rig.number("total_forks"), 1);
+
+    rig.server.process.set_unused_memory(0);
+    rig.pass(SECOND_US);
+    rig.push_jobs("jobs", 1);
+    rig.finish_save();
+    assert!(rig.ask("INFO").contains("aof_last_bgrewrite_status:ok"));
+    assert_eq!(Rig::with(rig.disk, with_aof).ask("LLEN jobs"), ":42\r\n");
 }
 
 #[test]
@@ -274,22 +338,66 @@ fn a_script_that_changes_an_undeclared_huge_value_holds_back_no_writer() {
 }
 
 #[test]
-fn a_stalled_disk_stops_no_read_and_fails_the_snapshot() {
+fn a_transaction_waits_for_all_its_values_instead_of_copying_them() {
+    const LISTS: usize = 24;
+    let mut rig = Rig::new();
+    rig.ask("CONFIG SET snapshot-method slices");
+    for list in 0..LISTS {
+        rig.push_jobs(&format!("room{list}"), 20);
+    }
+    rig.server.process.set_used_memory(30 * MB);
+    rig.begin_save();
+
+    rig.send(WRITER, "MULTI");
+    for list in 0..LISTS {
+        rig.send(WRITER, &format!("RPUSH room{list} hello"));
+    }
+    rig.send(WRITER, "EXEC");
+    rig.pass(1);
+    assert!(!rig.replies[WRITER].contains(":21"));
+    assert!(rig.number("mem_not_counted_for_evict") < BUFFER_LIMIT);
+    assert_eq!(rig.number("current_save_holds_writes"), 1);
+
+    rig.finish_save();
+    assert_eq!(rig.replies[WRITER].matches(":21\r\n").count(), LISTS);
+    assert_eq!(Rig::on(rig.disk).ask("LLEN room0"), ":20\r\n");
+}
+
+#[test]
+fn writers_wait_only_briefly_for_a_stalled_disk_while_memory_is_free() {
+    for (keys, value_bytes) in [(160, MB / 8), (1, 20 * MB)] {
+        let mut rig = Rig::delete_during_slices(keys, value_bytes);
+        rig.server.process.set_available_memory(1000 * MB);
+        assert!(rig.deleted() < keys);
+
+        for _ in 0..900 {
+            rig.pass(1000);
+        }
+        assert_eq!(rig.deleted(), keys);
+        assert!(rig.number("total_save_held_writes_ms") >= 250);
+
+        rig.pass(20 * SECOND_US);
+        rig.finish_save();
+        assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), format!(":{keys}\r\n"));
+    }
+}
+
+#[test]
+fn without_free_memory_a_stalled_disk_makes_the_save_begin_again() {
     const KEYS: usize = 100;
     let mut rig = Rig::delete_during_slices(KEYS, MB / 8);
     rig.pass(9 * SECOND_US);
     assert_eq!(rig.ask("GET missing"), "$-1\r\n");
-    assert!(rig.deleted() < KEYS && !rig.has_failed());
+    assert!(rig.deleted() < KEYS);
 
     rig.pass(2 * SECOND_US);
-    assert!(rig.has_failed());
+    assert!(!rig.has_failed());
     assert_eq!(rig.deleted(), KEYS);
     assert!(rig.number("mem_not_counted_for_evict") < BUFFER_LIMIT / 2);
     assert!(rig.disk.is_busy(), "the event loop has waited for the disk");
 
-    rig.finish_save();
-    assert!(rig.has_failed());
-    rig.begin_save();
+    rig.ask("SET later value");
     rig.finish_save();
     assert!(!rig.has_failed());
+    assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), ":1\r\n");
 }

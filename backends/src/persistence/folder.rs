@@ -226,7 +226,8 @@ impl Folder {
             && !self.retention.keeps_all
         {
             return Err(unusable(format!(
-                "no rewrite has replaced {}. To load that file, change its type from h to i",
+                "no rewrite seems to have replaced {}. To load that file, change its type from h to i. If the base has its \
+                 writes, remove its line",
                 file.name
             )));
         }

@@ -190,7 +190,7 @@ mod tests {
         fs::create_dir(at("to")).unwrap();
         fs::write(at("from/file"), "data").unwrap();
         for (name, mode) in [("", 0o700), ("from", from), ("from/file", file), ("to", to)] {
-            fs::set_permissions(at(name), fs::Permissions::from_mode(mode)).unwrap();
+            fs::set_permissions(at(name), Permissions::from_mode(mode)).unwrap();
         }
         let (original, copy) = (at("from/file"), at("to/file"));
         (root, original, copy)

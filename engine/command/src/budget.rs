@@ -222,9 +222,9 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return limit;
         }
 
-        let stats = self.host.process_stats();
-        let usable = stats.available_memory - stats.available_memory / RESERVED_SHARE;
-        wanted.min(limit.max(usable.saturating_sub(stats.used_memory)))
+        let available = self.host.available_memory();
+        let usable = available - available / RESERVED_SHARE;
+        wanted.min(limit.max(usable.saturating_sub(self.host.used_memory())))
     }
 
     /// The bytes beyond `maxmemory` that the machine can spare for one command. 0 if the operator has set

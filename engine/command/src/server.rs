@@ -11,18 +11,6 @@ use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::OwnedArgs;
 use std::rc::Rc;
 
-/// The program that has written a snapshot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum SnapshotAuthor {
-    /// No snapshot was loaded, or it has no version.
-    #[default]
-    Unknown,
-    /// Redis, with its major and minor version.
-    Redis(u64, u64),
-    /// Dovetail or Valkey.
-    Other,
-}
-
 /// The server, as a data command sees it in [`Ctx::server`](crate::Ctx::server). `dovetail_core` implements it.
 ///
 /// The helpers of this crate make most of these calls. A handler asks the rest itself:
@@ -82,8 +70,9 @@ pub trait Server {
     fn is_replica(&self) -> bool;
     /// Whether the dataset is being loaded.
     fn is_loading(&self) -> bool;
-    /// Which program has written the last snapshot that was loaded, and so the changes that are replayed after it.
-    fn snapshot_author(&self) -> SnapshotAuthor;
+    /// The major and minor version of Redis, if it has written the last snapshot that was loaded, and so probably the
+    /// changes that are replayed after it.
+    fn redis_of_snapshot(&self) -> Option<(u64, u64)>;
     /// Whether persistence and replication let clients write now.
     fn accepts_writes(&self) -> bool;
     /// Whether CLIENT PAUSE, a failover or a shutdown holds back writes.

@@ -6,7 +6,7 @@
 use super::not_yet::is_missing_in_rule;
 use super::opaque::{needs_feature, public_name};
 use super::options::is;
-use super::spec::{Flags, Run, Spec, Traits};
+use super::spec::{Flags, Run, Spec};
 use super::{Module, is_not_yet_here};
 use crate::CommandInfo;
 use dovetail_acl::{Catalog, CommandFacts};
@@ -49,8 +49,8 @@ pub struct Row {
     pub element_arg: u16,
     /// The declared flags, and those that follow from the key specifications.
     pub flags: Flags,
-    /// Whether the executor limits the reply by the budget of the command.
-    pub limits_reply: bool,
+    /// Whether the command is a read whose reply can be long, so that the executor must watch its size.
+    pub is_long_read: bool,
 }
 
 /// Why `rename-command` fails. The texts are those of Redis.
@@ -114,11 +114,9 @@ const EMPTY: Slot = Slot {
 
 /// Whether a command is a read that can be asked for a reply much larger than its input. A fast command needs repeated arguments
 /// for that. The reply of a write cannot be taken back, so its handler checks before it changes anything.
-const fn limits_reply(spec: &CommandInfo) -> bool {
+const fn is_long_read(spec: &CommandInfo) -> bool {
     let is_constant = spec.flags.intersects(Flags::FAST) && spec.arity > 0;
-    spec.flags.intersects(Flags::READONLY)
-        && !is_constant
-        && !spec.traits.intersects(Traits::BOUNDS_OWN_REPLY)
+    spec.flags.intersects(Flags::READONLY) && !is_constant
 }
 
 impl CommandTable {
@@ -208,7 +206,7 @@ impl CommandTable {
             only_key: super::keys::only_key(spec).unwrap_or(0),
             element_arg: super::keys::element_arg(spec),
             flags: super::keys::implied_flags(spec),
-            limits_reply: limits_reply(spec),
+            is_long_read: is_long_read(spec),
         });
         id
     }

@@ -27,7 +27,7 @@ use dovetail_command::module::shards::{Shard, SlotSet};
 use dovetail_command::paged::StreamedReply;
 use dovetail_command::spec::Run;
 use dovetail_command::{
-    CmdError, Ctx, Group, Outcome, Propagation, Server, SnapshotAuthor, Spec, Wait, Waiting, rows,
+    CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
 };
 use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
@@ -300,8 +300,8 @@ impl Server for Subsystems<'_> {
         self.persistence.is_loading()
     }
 
-    fn snapshot_author(&self) -> SnapshotAuthor {
-        self.persistence.snapshot_author()
+    fn redis_of_snapshot(&self) -> Option<(u64, u64)> {
+        self.persistence.redis_of_snapshot()
     }
 
     fn accepts_writes(&self) -> bool {

@@ -4,7 +4,9 @@ use dovetail_acl::AclError;
 use dovetail_command::table::RenameError;
 use dovetail_config::{UnknownBackend, Unsupported};
 use dovetail_dataset::value::module::ModuleTypesError;
+use dovetail_seam::persistence::PersistError;
 use std::fmt;
+use std::path::PathBuf;
 
 /// The error of [`Engine::new`](crate::Engine::new). Its text is the line for the server's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub enum StartError {
     Modules(ModuleTypesError),
     /// The directives contradict the persistence backend.
     Persistence(String),
+    /// Another server uses the AOF in this directory.
+    AofInUse(PathBuf),
     /// The store for cold values cannot be started.
     ColdStore(String),
 }
@@ -40,6 +44,9 @@ impl fmt::Display for StartError {
             }
             Self::Modules(error) => error.fmt(out),
             Self::Persistence(why) => out.write_str(why),
+            Self::AofInUse(folder) => {
+                write!(out, "Can't start: {}", PersistError::InUse(folder.clone()))
+            }
             Self::ColdStore(why) => write!(out, "Can't start the store for cold values: {why}"),
         }
     }

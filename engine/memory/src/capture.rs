@@ -90,8 +90,8 @@ struct Deferred {
     waiting: BTreeSet<Locator>,
     /// The long record that is partly captured, if any.
     begun: Option<Locator>,
-    /// The huge ones among `waiting` that somebody wants to change, in the order of the requests.
-    awaited: Vec<Locator>,
+    /// Those among `waiting` for which a writer waits.
+    awaited: BTreeSet<Locator>,
 }
 
 impl Deferred {
@@ -102,7 +102,7 @@ impl Deferred {
 
     fn remove(&mut self, locator: Locator) {
         self.waiting.remove(&locator);
-        self.awaited.retain(|awaited| *awaited != locator);
+        self.awaited.remove(&locator);
     }
 }
 
@@ -192,7 +192,7 @@ impl<T> Capturing<T> {
         self.to.is_large(entry) || self.to.is_long(entry)
     }
 
-    /// Makes the huge record at `probe` awaited. Returns false if it has been captured already.
+    /// Makes the record at `probe` awaited. Returns false if it has been captured already.
     #[cold]
     fn await_record(&self, table: &Table<T>, probe: Probe) -> bool {
         if let Some(segment) = table.directory().segment(probe)
@@ -206,8 +206,8 @@ impl<T> Capturing<T> {
         let locator = probe.locator();
         let deferred = &mut *self.deferred.borrow_mut();
         let is_waiting = deferred.waiting.contains(&locator);
-        if is_waiting && !deferred.awaited.contains(&locator) {
-            deferred.awaited.push(locator);
+        if is_waiting {
+            deferred.awaited.insert(locator);
         }
         is_waiting
     }
@@ -307,6 +307,23 @@ impl<T> Captures<T> {
     ) -> bool {
         let capturing = self.running.as_ref();
         capturing.is_some_and(|it| it.to.is_huge(entry) && it.await_record(table, probe))
+    }
+
+    /// Whether the running capture lacks all or a part of the record at `probe`, if there is such a record.
+    #[inline]
+    pub(crate) fn needs(&self, table: &Table<T>, probe: Probe) -> bool {
+        let Some((capturing, segment)) =
+            self.running.as_ref().zip(table.directory().segment(probe))
+        else {
+            return false;
+        };
+        !capturing.has_captured(segment, probe.home()) || capturing.is_waiting(probe.locator())
+    }
+
+    /// See [`Store::await_uncaptured`](crate::Store::await_uncaptured).
+    pub(crate) fn await_any(&self, table: &Table<T>, probe: Probe) -> bool {
+        let capturing = self.running.as_ref();
+        capturing.is_some_and(|it| it.await_record(table, probe))
     }
 
     /// The number of awaited records.

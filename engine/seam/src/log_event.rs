@@ -175,6 +175,8 @@ log_events! {
     SAVE_FAILED Warning "save-failed" "A snapshot or AOF rewrite failed.";
     BACKUP_ENDED Notice "backup-ended" "`HOTBACKUP` completed a backup.";
     BACKUP_FAILED Warning "backup-failed" "`HOTBACKUP` failed. The running server's data is not affected.";
+    SAVE_BEGUN_AGAIN Warning "save-begun-again" "A snapshot or AOF rewrite was cancelled because memory ran short, and begins again.";
+    SAVE_HOLDS_WRITES Warning "save-holds-writes" "Writes wait for a snapshot or AOF rewrite that runs in slices.";
     SAVE_KILLED Notice "save-killed" "A snapshot or AOF rewrite was cancelled because it is no longer needed.";
     SNAPSHOT_FORMAT Notice "snapshot-format" "The snapshot uses a different format from the one set in `rdb-format`, or has data that other servers skip.";
     LISTPACK_FORM Warning "listpack-form" "A value can be saved for either old or new versions of Redis and Valkey, but not for both. `rdb-format` decides.";

@@ -508,8 +508,9 @@ fn read_log(
                 }
                 AofItem::Timestamp(_) => found.times += 1,
                 AofItem::Verified(_) => {}
+                AofItem::Annotation(note) if note.starts_with(b"SYNCED:") => {}
                 AofItem::Annotation(note) => {
-                    // These tests write no annotations. After a power loss, unwritten sectors can look like
+                    // These tests write no other annotations. After a power loss, unwritten sectors can look like
                     // one.
                     assert_eq!(integrity, Integrity::Damaged, "{}", note.escape_ascii());
                     found.is_damaged = true;

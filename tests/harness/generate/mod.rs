@@ -373,25 +373,12 @@ fn avoid_intended_differences(command: &mut Command) {
         }
     }
 
-    // The oracle takes a score bound without a number for 0.
-    let has = |name: &[u8]| command.iter().any(|word| word.eq_ignore_ascii_case(name));
-    if has(b"ZREMRANGEBYSCORE") || (has(b"ZRANGESTORE") && has(b"BYSCORE")) {
-        for bound in command.iter_mut().filter(|word| is_blank_bound(word)) {
-            bound.push(b'0');
-        }
-    }
-
     // The oracle takes the last possible id for `>`.
     if command[0].eq_ignore_ascii_case(b"XREADGROUP") {
         for id in command.iter_mut().filter(|word| *word == LAST_ID) {
             *id = b">".to_vec();
         }
     }
-}
-
-/// Whether `word`, as the bound of a range of scores, has no number.
-pub(crate) fn is_blank_bound(word: &[u8]) -> bool {
-    matches!(word, b"" | b"(")
 }
 
 /// Splits a command at single spaces.

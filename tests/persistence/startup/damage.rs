@@ -12,14 +12,15 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::{Launch, Setup, one_poller};
+use dovetail_tests::{Launch, Server, Setup, one_poller};
 
 use super::{BASE, Folder, INCR, LONE, PAIR, loads, logging, refuses, run_advice, two};
+use crate::checkpoints::kill;
 
 const ORDERS: usize = 20;
 
-/// The folder of a stopped server that has stored the key `before`, a picture, and then the orders.
-fn with_orders(launch: &Launch, picture: &str) -> Result<TempDir> {
+/// A server that has stored the key `before`, a picture, and then the orders.
+fn with_orders(launch: &Launch, picture: &str) -> Result<Server> {
     let server = launch.start()?;
     let mut client = server.client()?;
     client.expect("SET before 1", "+OK\r\n")?;
@@ -27,7 +28,7 @@ fn with_orders(launch: &Launch, picture: &str) -> Result<TempDir> {
     for number in 0..ORDERS {
         client.expect(&format!("SET order:{number} pending"), "+OK\r\n")?;
     }
-    stop(server)
+    Ok(server)
 }
 
 /// Changes the last file. `change` gets its bytes, and the position of `marker` in them.
@@ -60,19 +61,20 @@ fn damage_before_intact_writes_is_refused_and_the_printed_command_keeps_them(
         ("yes", "SET\r\n$7\r\npicture", b'G'),
     ] {
         let launch = logging(setup).option("aof-checksum", checksums);
-        let dir = with_orders(&launch, &"x".repeat(100_000))?;
+        let dir = stop(with_orders(&launch, &"x".repeat(100_000))?)?;
         edit(&dir, marker.as_bytes(), |bytes, at| bytes[at + 1] = byte)?;
-        let odd = dir.path().join("Ann's data");
-        fs::create_dir(&odd)?;
-        fs::rename(aof_folder(dir.path()), aof_folder(&odd))?;
+        let parent = dir.path().join("Ann's data");
+        fs::create_dir(&parent)?;
+        let odd = TempDir::new_in(&parent)?;
+        fs::rename(aof_folder(dir.path()), aof_folder(odd.path()))?;
 
-        let launch = launch.option("dir", &odd.to_string_lossy());
-        let damaged = fs::read(last_increment(&odd)?)?;
-        let refusal = refused(&launch, dir).context(marker)?;
-        ensure!(fs::read(last_increment(&odd)?)? == damaged, "{marker}");
+        let path = last_increment(odd.path())?;
+        let damaged = fs::read(&path)?;
+        let refusal = refused(&launch, odd).context(marker)?;
+        ensure!(fs::read(&path)? == damaged, "{marker}");
 
         run_advice(&refusal.log).context(marker)?;
-        ensure!(kept_orders(&odd)? == ORDERS, "{marker}");
+        ensure!(kept_orders(refusal.dir.path())? == ORDERS, "{marker}");
         let server = start_in_dir(&launch, refusal.dir)?;
         server
             .client()?
@@ -97,19 +99,20 @@ fn the_printed_command_keeps_the_files_after_a_damaged_one(setup: &Setup) -> Res
 }
 
 fn a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced(setup: &Setup) -> Result<()> {
-    let with_hole = |fsync| -> Result<TempDir> {
+    let with_hole = |fsync, end: fn(Server) -> Result<TempDir>| -> Result<TempDir> {
         let launch = logging(setup).option("appendfsync", fsync);
-        let dir = with_orders(&launch, &"x".repeat(5000))?;
+        let dir = end(with_orders(&launch, &"x".repeat(5000))?)?;
         edit(&dir, b"xx", |bytes, _| bytes[1024..1536].fill(0))?;
         Ok(dir)
     };
-    refuses(
-        &logging(setup),
-        with_hole("always")?,
-        &["their checksum is wrong"],
-    )?;
+    for synced in [with_hole("always", kill)?, with_hole("no", stop)?] {
+        refuses(&logging(setup), synced, &["their checksum is wrong"])?;
+    }
 
-    let (dir, log) = loads(&logging(setup), with_hole("no")?, &[("before", "1")])?;
+    let member = logging(setup).option("replication-mode", "quorum");
+    refuses(&member, with_hole("no", kill)?, &["from the other members"])?;
+
+    let (dir, log) = loads(&logging(setup), with_hole("no", kill)?, &[("before", "1")])?;
     ensure!(
         kept_orders(dir.path())? == ORDERS && log.contains(".cut-1"),
         "{log}"
@@ -155,9 +158,30 @@ fn a_final_flushall_can_be_removed_by_hand(setup: &Setup) -> Result<()> {
             };
             bytes.drain(at..end);
         })?;
-        loads(&logging(setup), dir, &[("a", "1")])?;
+        let strict = logging(setup).option("aof-load-truncated", "no");
+        loads(&strict, dir, &[("a", "1")])?;
     }
     Ok(())
+}
+
+fn an_earlier_command_can_be_removed_together_with_the_checksums(setup: &Setup) -> Result<()> {
+    let server = logging(setup).start()?;
+    for command in ["SET a 1", "FLUSHALL", "SET b 2"] {
+        server.client()?.expect(command, "+OK\r\n")?;
+    }
+    let dir = stop(server)?;
+    let flush = records(&["FLUSHALL"]);
+    edit(&dir, &flush, |bytes, at| {
+        drop(bytes.drain(at..at + flush.len()))
+    })?;
+    let refusal = refused(&logging(setup), dir)?;
+
+    edit(&refusal.dir, b"#DT:", |bytes, _| {
+        let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+        let others = lines.filter(|line| !line.starts_with(b"#DT:"));
+        *bytes = others.flatten().copied().collect();
+    })?;
+    loads(&logging(setup), refusal.dir, &[("a", "1"), ("b", "2")]).map(drop)
 }
 
 fn a_flipped_type_in_the_manifest_deletes_no_file(setup: &Setup) -> Result<()> {
@@ -171,7 +195,7 @@ fn no_flipped_bit_in_any_file_loses_or_changes_a_write_without_a_refusal(
     setup: &Setup,
 ) -> Result<()> {
     let launch = logging(setup);
-    let server = start_in_dir(&launch, with_orders(&launch, &"\0".repeat(600))?)?;
+    let server = with_orders(&launch, &"\0".repeat(600))?;
     let expected = contents(&mut server.client()?)?;
     let dir = stop(server)?;
 
@@ -203,6 +227,7 @@ one_poller!(
     a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced,
     each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof,
     a_final_flushall_can_be_removed_by_hand,
+    an_earlier_command_can_be_removed_together_with_the_checksums,
     a_flipped_type_in_the_manifest_deletes_no_file,
     no_flipped_bit_in_any_file_loses_or_changes_a_write_without_a_refusal,
 );

@@ -23,7 +23,6 @@ use dovetail_tests::durable::{
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::programs::run;
-use dovetail_tests::setup::checker;
 use dovetail_tests::{Launch, Setup};
 
 /// The name of the only increment in most cases.
@@ -136,10 +135,9 @@ fn refuses_at(
 /// Runs the command that the `log` of a refused start prints, exactly as it is printed, and agrees to its question.
 pub(crate) fn run_advice(log: &str) -> Result<()> {
     let (_, advice) = log.split_once("run: ").with_context(|| log.to_owned())?;
-    let programs = checker()?.with_file_name("");
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", advice.lines().next().unwrap_or_default()]);
-    run(shell.env("PATH", programs), b"y\n").map(drop)
+    run(shell.env("PATH", "/nowhere"), b"y\n").map(drop)
 }
 
 /// All files in a folder, except for the output of the server.

@@ -1,6 +1,7 @@
 //! Tests that memory comes back after a burst, and that all that a client can allocate counts against a limit.
 
 mod buffers;
+mod containers;
 mod defrag;
 mod garbage;
 mod idle;

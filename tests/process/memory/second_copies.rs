@@ -1,13 +1,14 @@
 //! Loading, growing and refilling need little more resident memory than the data themselves.
 
 use anyhow::{Result, ensure};
+use dovetail_base::rng::Rng;
 use dovetail_tests::durable::{await_field, start_in_dir, stop};
 use dovetail_tests::process::Launch;
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, Setup, one_poller};
 
-use super::{MB, peak_memory};
+use super::{MB, peak_memory, used_memory};
 
 const DATA_MB: usize = 64;
 /// A second copy of the data would take twice as much.
@@ -37,7 +38,7 @@ fn fill(client: &mut Client, shape: Shape) -> Result<()> {
             Shape::Stream => {
                 client.pipeline(&vec![vec!["XADD", "key", "*", "f", &element]; 256])?
             }
-            Shape::VectorSet => add_vectors(client, &key)?,
+            Shape::VectorSet => add_vectors(client, number)?,
         };
         let is_error = |reply: &Value| matches!(reply, Value::Error(_));
         ensure!(!replies.iter().any(is_error), "{replies:?}");
@@ -45,11 +46,15 @@ fn fill(client: &mut Client, shape: Shape) -> Result<()> {
     Ok(())
 }
 
-/// Adds 1 MB of vectors of 4,096 dimensions, whose names begin with `prefix`.
-fn add_vectors(client: &mut Client, prefix: &str) -> Result<Vec<Value>> {
-    let vector = "?".repeat(1 << 14);
+/// Adds 1 MB of vectors of 4,096 dimensions, which differ for each `batch`.
+fn add_vectors(client: &mut Client, batch: usize) -> Result<Vec<Value>> {
+    let mut random = Rng::new(batch as u64);
     let add = |number| {
-        let name = format!("{prefix}:{number}");
+        let name = format!("{batch}:{number}");
+        // Any four of these characters are a float below 1.
+        let mut bytes = [0; 1 << 14];
+        random.fill(&mut bytes);
+        let vector = String::from_iter(bytes.map(|byte| char::from(b'0' + byte % 16)));
         let options = ["NOQUANT", "M", "4", "EF", "1"];
         client.call(&[&["VADD", "key", "FP32", &vector, &name][..], &options].concat())
     };
@@ -94,6 +99,32 @@ fn a_vector_set_loads_without_a_second_copy(setup: &Setup) -> Result<()> {
     let restarted = start_in_dir(&launch, stop(server)?)?;
     restarted.client()?.expect("VCARD key", ":4096\r\n")?;
     ensure_within(&restarted, limit, "loading")
+}
+
+fn a_document_loads_with_only_its_text_beside_it(setup: &Setup) -> Result<()> {
+    const DOCUMENT_MB: i64 = 30;
+    let launch = launch(setup);
+    let server = launch.start()?;
+    let limit = peak_memory(&server)? + 2 * DOCUMENT_MB * MB + TOLERANCE / 2;
+    let strings = vec![format!("\"{}\"", "x".repeat(1 << 20)); usize::try_from(DOCUMENT_MB)?];
+    let document = format!("[{}]", strings.join(","));
+    let mut client = server.client()?;
+    client.call(&["JSON.SET", "key", "$", &document])?;
+    client.expect("SAVE", "+OK\r\n")?;
+
+    let restarted = start_in_dir(&launch, stop(server)?)?;
+    restarted.client()?.expect("JSON.ARRLEN key", ":30\r\n")?;
+    ensure_within(&restarted, limit, "loading")
+}
+
+fn a_stored_sort_copies_its_elements_only_once(setup: &Setup) -> Result<()> {
+    let (server, _) = start_with(&launch(setup), Shape::List)?;
+    let mut client = server.client()?;
+    let copy_and_result = i64::try_from(DATA_MB)? * MB + used_memory(&mut client)?;
+    let limit = peak_memory(&server)? + copy_and_result + TOLERANCE;
+
+    client.expect("SORT key ALPHA STORE sorted", ":16384\r\n")?;
+    ensure_within(&server, limit, "sorting")
 }
 
 fn a_huge_string_is_replayed_without_a_second_copy(setup: &Setup) -> Result<()> {
@@ -152,6 +183,10 @@ one_poller!(
     a_huge_string_is_replayed_without_a_second_copy,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
     a_vector_set_loads_without_a_second_copy,
+    #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
+    a_document_loads_with_only_its_text_beside_it,
+    #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
+    a_stored_sort_copies_its_elements_only_once,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]
     a_replica_frees_its_data_before_it_loads_the_snapshot,
     #[cfg_attr(not(all(target_os = "linux", feature = "slow-tests")), ignore = "slow")]

@@ -188,15 +188,11 @@ fn no_record_exceeds_the_limit_and_omissions_are_reported() {
 
     let records = records_of(&mut server, |server| {
         server.call(&[&b"HSET"[..], b"h", b"field", &long("x")]);
-        let reply = server.call(&[&b"SET"[..], &[b'k'; 8193], b"v"]);
-        assert_eq!(
-            reply.text(),
-            "ERR the key is longer than 8 KiB, so change data capture could not publish it"
-        );
+        server.call(&[&b"SET"[..], &[b'k'; 8193], b"v"]);
     });
     assert_eq!(records[1]["after"]["elements"], json!({"field": null}));
     assert_eq!(records[1]["after"]["omitted_bytes"], 200_005);
-    assert_eq!(server.info("cdc_omitted"), "1");
+    assert_eq!(server.info("cdc_omitted"), "2");
     server.wait(1_100);
     assert_ne!(server.info("cdc-omitted"), "");
 

@@ -180,7 +180,7 @@ impl SimServer {
         for action in self.out.actions.drain(..) {
             let is_idle = match action {
                 Action::Pause(..) => may_pause,
-                _ => matches!(action, Action::Options(_)),
+                _ => matches!(action, Action::Options(_) | Action::SetShare(..)),
             };
             assert!(is_idle, "unexpected action {action:?}");
         }

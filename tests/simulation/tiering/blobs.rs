@@ -120,7 +120,7 @@ fn a_range_of_few_but_long_elements_is_not_paged_in() {
 
 /// The fields and values of the hash `h`, from a scan.
 fn scan(rig: &mut Rig) -> BTreeMap<String, String> {
-    let (mut found, mut cursor) = (BTreeMap::new(), 0_u32);
+    let (mut found, mut cursor) = (BTreeMap::new(), 0_u64);
     loop {
         let reply = rig.ask(&format!("HSCAN h {cursor} COUNT 2"));
         let reply = reply.items().expect("an array");

@@ -304,10 +304,8 @@ fn another_log_or_a_purge_begins_a_new_timeline() {
     let mut diary = diary.restart(|disk| {
         let path = Path::new("/data/appendonlydir/appendonly.aof.1.incr.aof");
         let bytes = disk.peek(path).expect("the file exists");
-        disk.put_file(
-            path,
-            String::from_utf8_lossy(&bytes).replace('x', "y").as_bytes(),
-        );
+        let unchecked = String::from_utf8_lossy(&bytes).replace("#DT:", "#NO:");
+        disk.put_file(path, unchecked.replace('x', "y").as_bytes());
     });
     diary.expect_progress();
     assert_eq!(diary.timelines(), 2);

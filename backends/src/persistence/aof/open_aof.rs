@@ -324,13 +324,20 @@ impl OpenAof {
         }
         self.poll_sync();
         self.write_rest()?;
+        self.sync_for_close();
+        if self.syncs.failure().is_none() && self.writer.write_last_sync_note(&self.settings) {
+            self.sync_for_close();
+        }
+        self.close_history();
+        to_result(self.syncs.failure())
+    }
+
+    fn sync_for_close(&mut self) {
         if !self.syncs.is_file_lost() {
             let result = self.files.sync(self.writer.increment().file, Sync::All);
             self.syncs.on_blocking_sync(result, self.writer.written());
         }
         self.poll_sync();
-        self.close_history();
-        to_result(self.syncs.failure())
     }
 
     /// Collects the results of finished jobs and syncs, and starts the ones that are due.

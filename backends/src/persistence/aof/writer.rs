@@ -87,6 +87,8 @@ struct SyncNotes {
     running: Option<(u64, u64)>,
     /// The length that the next batch reports as durable.
     due: Option<u64>,
+    /// Whether the last batch follows an announced one that no line reports as durable.
+    is_needed_at_close: bool,
 }
 
 /// Writes to the end of the AOF.
@@ -222,7 +224,9 @@ impl Writer {
         let bytes = &mut self.batch.bytes;
         let checksums = &mut self.increment.checksum_writer;
         if settings.checksums {
-            self.sync_notes.has_announced |= checksums.begin_batch(bytes, records.len());
+            let notes = &mut self.sync_notes;
+            notes.is_needed_at_close = notes.has_announced || notes.running.is_some();
+            notes.has_announced |= checksums.begin_batch(bytes, records.len());
         }
 
         let from = bytes.len();
@@ -257,6 +261,28 @@ impl Writer {
         if let Some((_, len)) = notes.running.take_if(|(end, _)| *end <= durable) {
             notes.due = Some(len);
         }
+    }
+
+    /// Reports the whole file as durable, if a start could otherwise take later damage for a power failure, and cut off intact
+    /// writes. All changes must be synced. The line is only a precaution, so a full disk is no error. Returns whether it was written.
+    pub(super) fn write_last_sync_note(&mut self, settings: &Settings) -> bool {
+        if !self.sync_notes.is_needed_at_close || !settings.checksums {
+            return false;
+        }
+
+        let mut batch = Batch::default();
+        let mut checksums = self.increment.checksum_writer;
+        write::synced(&mut batch.bytes, self.increment.len);
+        checksums.append_line(&mut batch.bytes, 0);
+
+        let (file, len) = (self.increment.file, self.increment.len);
+        if batch.write(&self.files, file, len).is_err() {
+            return false;
+        }
+        self.increment.len += batch.bytes.len() as u64;
+        self.increment.checksum_writer = checksums;
+        self.sync_notes = SyncNotes::default();
+        true
     }
 
     /// Makes the batch due at once, even if the last write has only just failed.

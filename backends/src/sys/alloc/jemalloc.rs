@@ -5,6 +5,7 @@ pub use super::defrag::movable_heap;
 use super::{Figures, mallctl};
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
 use std::alloc::{GlobalAlloc as _, Layout};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tikv_jemalloc_ctl::{epoch, opt, raw, stats, stats_print};
 use tikv_jemallocator::Jemalloc;
@@ -30,15 +31,25 @@ const RETURNED_BYTES_MIN: usize = 32 << 20;
 /// Huge blocks are moved and returned in pieces of this size, which is a multiple of every page size.
 const PIECE_BYTES: usize = 1 << 20;
 
+static ARE_HUGE_BLOCKS_TEMPORARY: AtomicBool = AtomicBool::new(false);
+
+/// While this is set, every huge block goes back to the kernel when it is freed.
+pub fn set_huge_blocks_temporary(are_temporary: bool) {
+    ARE_HUGE_BLOCKS_TEMPORARY.store(are_temporary, Ordering::Relaxed);
+}
+
 /// Frees a block.
 ///
 /// # Safety
 /// As for [`GlobalAlloc::dealloc`](std::alloc::GlobalAlloc::dealloc) of [`ALLOCATOR`].
 #[inline]
 pub(super) unsafe fn free(at: *mut u8, layout: Layout) {
-    if layout.size() >= RETURNED_BYTES_MIN {
+    let size = layout.size();
+    if size >= HUGE_BYTES
+        && (size >= RETURNED_BYTES_MIN || ARE_HUGE_BLOCKS_TEMPORARY.load(Ordering::Relaxed))
+    {
         // SAFETY: the caller has given up the block.
-        unsafe { return_pieces(at, layout.size()) };
+        unsafe { return_pieces(at, size) };
     }
     // SAFETY: the caller's promise.
     unsafe { ALLOCATOR.dealloc(at, layout) }

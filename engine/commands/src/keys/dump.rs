@@ -7,7 +7,7 @@ use crate::common::overwrites::{Overwrite, without_overwrite_events};
 use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
-use dovetail_command::budget::GROWS_TOO_MUCH;
+use dovetail_command::budget::{GROWS_TOO_MUCH, value_input};
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::computation::{STEP_BYTES, Steps, compute, continue_computation};
 use dovetail_command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
@@ -83,11 +83,15 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return measuring.advance(ctx, &key);
     }
 
+    let room = room_beside_large_buffers(ctx);
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
         ctx.reply.null();
         notify_key_miss(ctx, &key);
         return Ok(());
     };
+    if room.is_some_and(|room| value_input(entry) > room) {
+        return refuse("OOM the payload does not fit into memory beside the replies that wait");
+    }
 
     let payload = dump_for(entry, compression(ctx), payload_target(ctx));
     debug_assert!(
@@ -104,6 +108,16 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.bulk(&payload);
     }
     Ok(())
+}
+
+/// The free memory of the process, if buffers take much of it, as the payload of an earlier DUMP may. Otherwise `None`: waiting
+/// would not help, and a payload can be far smaller than its value.
+fn room_beside_large_buffers(ctx: &mut Ctx<'_>) -> Option<u64> {
+    let available = ctx.host.available_memory();
+    let reserve = available / 8;
+    let buffers = ctx.transient_memory() + ctx.reply.buf.len() as u64;
+    let are_large = available > 0 && buffers > reserve;
+    are_large.then(|| (available - reserve).saturating_sub(ctx.host.used_memory()))
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -235,12 +235,11 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         Some(output) => return finish_large(ctx, &key, output, request),
         None => select_in_memory(ctx, &budget, &key, request)?,
     };
-    let wanted = wanted.as_slice();
 
     match request.store {
         None => {
             let start = ctx.reply.buf.mark();
-            reply_sorted(ctx, &budget, wanted, request)
+            reply_sorted(ctx, &budget, &wanted, request)
                 .inspect_err(|_| ctx.reply.buf.truncate(start))?;
         }
         Some(target) => {
@@ -661,11 +660,11 @@ fn reply_sorted(
 fn list_to_store(
     ctx: &mut Ctx<'_>,
     budget: &Budget,
-    wanted: &[Element],
+    wanted: Vec<Element>,
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
     if request.gets.is_empty() {
-        return Ok(wanted.to_vec());
+        return Ok(wanted);
     }
 
     // Ask before copying, because the copies count as used memory.
@@ -674,7 +673,7 @@ fn list_to_store(
     let mut bytes = 0;
     for element in wanted {
         for pattern in &request.gets {
-            let text = look_up(ctx, budget, pattern, element)?.unwrap_or_default();
+            let text = look_up(ctx, budget, pattern, &element)?.unwrap_or_default();
             bytes += size_of::<Element>() + text.len();
             if bytes as u64 > growth_limit {
                 return Err(GROWS_TOO_MUCH);

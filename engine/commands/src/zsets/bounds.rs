@@ -1,7 +1,7 @@
 //! Sorted sets: the bounds of ranges by score and by name, such as `(5` and `[a`.
 
 use dovetail_base::double::parse_bound;
-use dovetail_command::{CmdError, Ctx, Outcome, refuse};
+use dovetail_command::{CmdError, refuse};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_seam::value_type::PageReader;
 use std::ops::Range;
@@ -37,15 +37,11 @@ fn between(zset: ZsetRef<'_>, cuts: &Cuts<impl Cut, impl Cut>) -> Range<usize> {
     start..end
 }
 
-const NOT_A_FLOAT: &str = "ERR min or max is not a float";
-
 /// The lower or upper bound of a range of scores.
 #[derive(Clone, Copy, Debug)]
 struct ScoreBound {
     score: f64,
     is_exclusive: bool,
-    /// Whether the argument has no number. The score is then 0.
-    is_blank: bool,
 }
 
 impl ScoreBound {
@@ -54,12 +50,11 @@ impl ScoreBound {
             [b'(', text @ ..] => (text, true),
             _ => (arg, false),
         };
-        let score = parse_bound(text).ok_or(NOT_A_FLOAT)?;
+        let score = parse_bound(text).ok_or("ERR min or max is not a float")?;
         debug_assert!(!score.is_nan(), "no score is above or below this bound");
         Ok(Self {
             score,
             is_exclusive,
-            is_blank: text.is_empty(),
         })
     }
 }
@@ -75,15 +70,6 @@ impl ScoreRange {
         let min = ScoreBound::read(min)?;
         let max = ScoreBound::read(max)?;
         Ok(Self { min, max })
-    }
-
-    /// Refuses a client's bound without a number, which usually comes from an empty variable. Redis takes it for 0 and
-    /// propagates it, so it is valid in a replayed command.
-    pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
-        if (self.min.is_blank || self.max.is_blank) && !ctx.replays_records() {
-            return refuse(NOT_A_FLOAT);
-        }
-        Ok(())
     }
 
     fn cuts(&self) -> Cuts<impl Cut, impl Cut> {

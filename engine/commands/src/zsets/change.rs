@@ -207,7 +207,6 @@ fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn zremrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = ScoreRange::read(args.get(2), args.get(3))?;
-    range.check(ctx)?;
     remove_range(ctx, args, "zremrangebyscore", |zset| range.ranks(zset))
 }
 

@@ -119,7 +119,6 @@ pub(crate) const SPECS: &[Spec] = &[
 /// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, RangeCommand::Store)?;
-    request.check(ctx)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
 
@@ -300,14 +299,6 @@ impl<'a> RangeRequest<'a> {
         Ok(Self { bounds, options })
     }
 
-    /// See [`ScoreRange::check`].
-    fn check(&self, ctx: &Ctx<'_>) -> Outcome {
-        match self.bounds {
-            Bounds::Scores(range) => range.check(ctx),
-            _ => Ok(()),
-        }
-    }
-
     /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
     pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
         match self.bounds {
@@ -390,7 +381,6 @@ fn reply_paged(
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, command: RangeCommand) -> Outcome {
     let request = RangeRequest::read(args, command)?;
-    request.check(ctx)?;
     if reply_paged(ctx, args, &request)? == Replied::Yes {
         return Ok(());
     }

@@ -108,7 +108,6 @@ fn zcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn zcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = ScoreRange::read(args.get(2), args.get(3))?;
-    range.check(ctx)?;
     read_number(ctx, args, |entry| Ok(range.ranks(zset_of(entry)?).len()))
 }
 

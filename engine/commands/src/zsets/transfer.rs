@@ -172,11 +172,7 @@ fn page_in_target(ctx: &mut Ctx<'_>, to: &Key<'_>, moved: &[(&[u8], f64)]) -> Ou
 }
 
 fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = Move::of_zmove(args)?;
-    if let Selection::Scores(range) = request.selection {
-        range.check(ctx)?;
-    }
-    if !move_selected(ctx, args, request)? {
+    if !move_selected(ctx, args, Move::of_zmove(args)?)? {
         ctx.reply.null_array();
     }
     Ok(())

@@ -32,10 +32,6 @@ impl CdcStatus {
         false
     }
 
-    pub(crate) const fn key_bytes_max(&self) -> Option<usize> {
-        Some(8192)
-    }
-
     pub(crate) const fn reset_counters(&mut self) {}
 }
 

@@ -1,6 +1,5 @@
 //! The `cdc` section of INFO, with its metrics and alerts.
 
-use super::envelope::NAME_BYTES_MAX;
 use super::publisher::Publisher;
 use crate::admin::{InfoFields, View, counter, gauge};
 use crate::ctx::ServerCtx;
@@ -63,11 +62,6 @@ impl CdcStatus {
     /// Whether the server has a sink.
     pub(crate) fn is_on(&self) -> bool {
         self.state != State::Off
-    }
-
-    /// The length of the longest key that can be published; `None` without a sink.
-    pub(crate) fn key_bytes_max(&self) -> Option<usize> {
-        self.is_on().then_some(NAME_BYTES_MAX)
     }
 
     /// For CONFIG RESETSTAT.

@@ -10,6 +10,7 @@
 
 use super::connection::Conn;
 use super::describe::describe;
+use super::flags::SessionFlags;
 use super::memory::{ClientMemory, EXEMPT, EvictionClass};
 use super::table::Clients;
 use crate::ctx::ServerCtx;
@@ -17,7 +18,7 @@ use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;
 use dovetail_config::{Config, MemoryOrPercent};
-use dovetail_seam::host::Host;
+use dovetail_seam::host::{Host, ProcessStats};
 use dovetail_seam::log_event::{self, LogLevel};
 use std::cmp::Reverse;
 
@@ -26,11 +27,9 @@ const LIMIT_MIN: u64 = 128 << 10;
 /// Within an iteration, clients may exceed the limit by the limit divided by this. Otherwise one message for thousands of
 /// subscribers could sort all clients once for each of them.
 const SLACK_SHARE: usize = 16;
-/// A request is lone if the other clients hold at most what they may always use, divided by this.
+/// A request is lone if all else that clients hold is at most what they may always use, divided by this.
 const LONE_SHARE: u64 = 4;
-/// A lone request leaves the memory of the process divided by this for what `used_memory` does not count.
-const RESERVE_SHARE: u64 = 8;
-/// It leaves at least this many bytes, for the program itself and the buffers of its poller.
+/// A lone request leaves at least this many bytes, for the program itself and the buffers of its poller.
 const RESERVE_BYTES_MIN: u64 = 16 << 20;
 
 /// `maxmemory-clients` as it was last computed.
@@ -49,6 +48,15 @@ struct LoneRequest {
     conn: ConnId,
     /// What the whole server may use meanwhile, in place of [`AutoLimit::server`].
     server: u64,
+}
+
+/// The bytes that a lone request leaves for what `used_memory` does not count: an eighth of all, or more if pages are partly unused.
+fn reserve(stats: &ProcessStats) -> u64 {
+    let [allocated, active, ..] = stats.allocator;
+    let beyond_gaps = active.saturating_sub(allocated) + stats.available_memory / 16;
+    beyond_gaps
+        .max(stats.available_memory / 8)
+        .max(RESERVE_BYTES_MIN)
 }
 
 impl Default for ClientLimit {
@@ -151,9 +159,17 @@ impl Clients {
         auto.server
     }
 
-    /// Whether the other clients hold little memory.
+    /// Whether clients hold little memory, apart from the request of `conn` and its reply.
     fn is_alone(&self, conn: &Conn, auto: AutoLimit, config: &Config) -> bool {
+        // Subscriptions and queued commands come from many requests.
+        let mut ordinary = conn.session.memory();
+        // A request that has not begun may store as much again. A server with `maxmemory` must keep room for that.
+        if config.memory.maxmemory.bytes > 0 && !conn.session.has(SessionFlags::WAITING) {
+            ordinary += conn.input.memory();
+        }
+
         let own = self.weight(conn.counted_memory, config);
+        let own = own.saturating_sub(ordinary);
         self.limited_memory(config).saturating_sub(own) as u64 <= auto.clients / LONE_SHARE
     }
 
@@ -170,8 +186,10 @@ impl Clients {
             return None;
         }
 
-        let all = host.process_stats().available_memory;
-        let server = all.checked_sub(RESERVE_BYTES_MIN.max(all / RESERVE_SHARE))?;
+        // The reserve has no room for pages that earlier requests have freed.
+        host.purge_memory();
+        let stats = host.process_stats();
+        let server = stats.available_memory.checked_sub(reserve(&stats))?;
         Some(LoneRequest { conn: id, server })
     }
 

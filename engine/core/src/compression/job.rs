@@ -29,15 +29,10 @@ impl CompressionJob {
         self.due.unwrap_or(NEVER)
     }
 
-    /// Follows changes of the users, and frees what compression no longer needs.
+    /// Frees what compression no longer needs.
     pub(crate) fn on_cron(&mut self, server: &mut ServerState) {
-        if server.keyspace.uses_compression() {
-            // A dictionary has fragments of all users' values.
-            let has_tenant = server.acl.users().any(|user| user.is_tenant());
-            server.keyspace.forbid_dictionaries(has_tenant);
-            if !server.is_loading_any() {
-                server.keyspace.tidy_compression();
-            }
+        if server.keyspace.uses_compression() && !server.is_loading_any() {
+            server.keyspace.tidy_compression();
         }
         self.is_postponed = false;
         self.due = None;

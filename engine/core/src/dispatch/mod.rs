@@ -24,7 +24,6 @@ mod apply_effects;
 mod checks;
 mod effects;
 mod import_source;
-mod lone_reply;
 mod postpone;
 mod propagate;
 pub(crate) mod refuse;
@@ -51,7 +50,7 @@ pub(crate) use request_info::{
 pub(crate) use whole_replies::are_replies_whole;
 
 use crate::cluster::FanoutQueue;
-use crate::ctx::{ServerCtx, nested};
+use crate::ctx::{ServerCtx, call_handler, nested};
 use crate::scripting::SuspendedScript;
 
 use crate::client::SessionFlags;
@@ -67,9 +66,8 @@ use checks::admit;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::{CmdError, CommandId};
 use dovetail_resp::{Args, Reply};
-use lone_reply::retry_as_lone_request;
 use propagate::{begin_record, expire_elements_before};
-use reply_limit::run_handler;
+use reply_limit::run_long_read;
 
 /// Whether the next request of the same connection may run now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,12 +209,11 @@ impl Dispatcher<'_> {
             expire_elements_before(ctx, command, args);
         }
 
-        let (reply_start, reply_limit) = (ctx.reply.buf.mark(), ctx.reply.buf.most());
-        let mut result = run_handler(ctx, row, args);
-        if ctx.reply.buf.is_cut() {
-            result =
-                retry_as_lone_request(ctx, row, args, reply_start, reply_limit).unwrap_or(result);
-        }
+        let mut result = if row.is_long_read {
+            run_long_read(ctx, row, args)
+        } else {
+            call_handler(ctx, row.run, args)
+        };
         // The handler of EVAL only prepares the script, because running it needs the whole dispatcher.
         if ctx.server.effects.run_script {
             ctx.server.effects.run_script = false;

@@ -2,29 +2,77 @@
 //!
 //! The handler first runs with the limits for a small input, which cost nothing to know. If its reply does not fit, the input
 //! is measured. If that allows more, the handler runs once more: a read has changed nothing.
+//!
+//! A read that writes straight from the dataset, such as LRANGE, has no such budget. It runs once more if `maxmemory-clients auto`
+//! has cut its reply and its request is lone (see `client::eviction`). Other reads may hold their result twice, as SORT does.
 
+use crate::client::room_for_lone_reply;
 use crate::ctx::{ServerCtx, call_handler};
 use dovetail_command::budget::{Limits, OverBudget};
-use dovetail_command::spec::Run;
+use dovetail_command::spec::{Run, Traits};
 use dovetail_command::table::Row;
-use dovetail_command::{CmdError, Outcome};
-use dovetail_resp::Args;
+use dovetail_command::{CmdError, Group, Outcome, Server as _};
+use dovetail_resp::{Args, Mark};
 
-/// Runs the handler of any command.
-#[inline(always)]
-pub(super) fn run_handler(ctx: &mut ServerCtx<'_>, row: &Row, args: &Args<'_>) -> Outcome {
-    if row.limits_reply {
-        run_with_reply_limit(ctx, row.run, args)
-    } else {
-        call_handler(ctx, row.run, args)
+/// How many bytes of other replies may come before and after a lone reply in the same turn.
+const SHORT_REPLIES_BYTES: usize = 64 << 10;
+
+/// Runs the handler of a read whose reply can be long.
+#[inline(never)]
+pub(super) fn run_long_read(ctx: &mut ServerCtx<'_>, row: &Row, args: &Args<'_>) -> Outcome {
+    let run = row.run;
+    if !row.spec.traits.intersects(Traits::BOUNDS_OWN_REPLY) {
+        let bytes = ctx.limits().writable_bytes();
+        return attempt(ctx, run, args, bytes).unwrap_or_else(|| run_again(ctx, run, args, bytes));
     }
+
+    let (start, client_limit) = (ctx.reply.buf.mark(), ctx.reply.buf.most());
+    let outcome = call_handler(ctx, run, args);
+    if !ctx.reply.buf.is_cut() {
+        return outcome;
+    }
+    retry_as_lone_request(ctx, row, args, start, client_limit).unwrap_or(outcome)
 }
 
-/// Runs the handler of a read. A reply that is over the budget is replaced by an error.
-#[inline(never)]
-fn run_with_reply_limit(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>) -> Outcome {
-    let bytes = ctx.limits().writable_bytes();
-    attempt(ctx, run, args, bytes).unwrap_or_else(|| run_again(ctx, run, args, bytes))
+/// Runs a read again, whose reply began at `start` and was cut at `client_limit`. `None` if it stays cut.
+#[cold]
+fn retry_as_lone_request(
+    ctx: &mut ServerCtx<'_>,
+    row: &Row,
+    args: &Args<'_>,
+    start: Mark,
+    client_limit: usize,
+) -> Option<Outcome> {
+    let was_cut_before = client_limit == 0;
+    let can_repeat = only_copies(row.spec.group) && !ctx.server.effects.any;
+    if was_cut_before || !can_repeat || ctx.server.is_in_script() {
+        return None;
+    }
+
+    let room = room_for_lone_reply(ctx);
+    ctx.reply.buf.take_back(start, room);
+    if room <= client_limit || ctx.reply.buf.len() > SHORT_REPLIES_BYTES {
+        ctx.reply.buf.cut();
+        return None;
+    }
+    let outcome = call_handler(ctx, row.run, args);
+
+    // The room was for this reply only.
+    let buf = &mut *ctx.reply.buf;
+    let limit = client_limit.max(buf.mark().copied_bytes() + SHORT_REPLIES_BYTES);
+    buf.tail().shrink_to(limit);
+    buf.limit(limit.min(room));
+    Some(outcome)
+}
+
+/// Whether the reads of this group that bound their own reply only copy elements. A search collects its results first, and may
+/// advance a cursor.
+const fn only_copies(group: Group) -> bool {
+    use Group::{Generic, Hash, List, Set, SortedSet, Stream, String};
+    matches!(
+        group,
+        Generic | Hash | List | Set | SortedSet | Stream | String
+    )
 }
 
 #[cold]

@@ -1,8 +1,9 @@
 //! Waits for another server to give up the AOF, and warns if nothing can keep a second server out.
 //!
-//! Not here: the refusal. The backend claims the AOF too, before it changes a file, and fails if another server has it.
+//! The backend claims the AOF too, before it changes a file, because its directory may not exist yet.
 
 use super::state::{PersistenceState, folder};
+use crate::StartError;
 use dovetail_config::Config;
 use dovetail_seam::disk::{Claim, DiskResult};
 use dovetail_seam::error::ErrorKind;
@@ -24,35 +25,46 @@ impl PersistenceState {
             .claim_folder(&aof_folder(config), claim)
     }
 
-    /// At the start, waits until no other server has the AOF, the time is over, or a signal asks this one to stop. A server keeps
-    /// its claim while it saves for its shutdown, and while the kernel frees its memory.
-    pub(crate) fn await_aof_lock(&mut self, host: &mut dyn Host, config: &Config) {
-        if !self.keeps_aof() {
-            return;
+    /// At the start, waits until no other server has the AOF. A server keeps its claim while it saves for its shutdown, and while
+    /// the kernel frees its memory.
+    ///
+    /// # Errors
+    /// If the time is over, or a signal asks this server to stop.
+    pub(crate) fn await_aof_lock(
+        &self,
+        host: &mut dyn Host,
+        config: &Config,
+    ) -> Result<(), StartError> {
+        let is_in_use = || {
+            let claimed = self.claim_aof(config);
+            claimed.is_err_and(|error| error.kind() == ErrorKind::Locked)
+        };
+        if !self.keeps_aof() || !is_in_use() {
+            return Ok(());
         }
 
         let wait_ms = config.test_aids.aof_lock_wait_ms;
-        for attempt in 0..wait_ms.div_ceil(RETRY_AFTER_MS) {
-            let claimed = self.claim_aof(config);
-            let is_in_use = claimed.is_err_and(|error| error.kind() == ErrorKind::Locked);
-            if !is_in_use || !host.take_signals().is_empty() {
-                return;
-            }
+        let line = format!(
+            "Another server uses the AOF in {}. Waiting up to {} seconds for it to end",
+            aof_folder(config).display(),
+            wait_ms.div_ceil(1000)
+        );
+        host.log(log_event::AOF_LOCK, &line);
 
-            if attempt == 0 {
-                let line = format!(
-                    "Another server uses the AOF in {}. Waiting up to {} seconds for it to end",
-                    aof_folder(config).display(),
-                    wait_ms.div_ceil(1000)
-                );
-                host.log(log_event::AOF_LOCK, &line);
-            }
+        for _ in 0..wait_ms.div_ceil(RETRY_AFTER_MS) {
             host.sleep(u64::from(RETRY_AFTER_MS) * 1000);
+            if !host.take_signals().is_empty() {
+                break;
+            }
+            if !is_in_use() {
+                return Ok(());
+            }
         }
+        Err(StartError::AofInUse(aof_folder(config)))
     }
 
     /// Warns if an AOF has begun where locks do not work.
-    pub(super) fn check_aof_lock(&mut self, host: &mut dyn Host, config: &Config) {
+    pub(super) fn check_aof_lock(&self, host: &mut dyn Host, config: &Config) {
         if self.keeps_aof()
             && let Err(error) = self.claim_aof(config)
             && error.kind() == ErrorKind::Unsupported

@@ -1,10 +1,11 @@
-//! Starts background saves, and chooses who writes them: a forked child, or the event loop in time slices.
+//! Starts background saves, in a forked child or in time slices of the event loop.
 //!
-//! A child needs memory for copy-on-write: each page that changes while it runs is copied.
+//! Not here: how `snapshot-method auto` chooses between the two (`save_method`).
 
 use super::caches::Caches;
-use super::forkless::{Route, Slices, usual_buffer_limit};
+use super::forkless::{Route, Slices};
 use super::save::SaveContext;
+use super::save_method::Alternative;
 use super::state::{PersistenceState, RunningSave, SavedBy};
 use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
@@ -12,28 +13,16 @@ use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::Micros;
-use dovetail_config::{ClientClass, Permission, SnapshotMethod};
+use dovetail_config::{Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Compression, Target, WriteChecksum, Writer};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::SeamError;
-use dovetail_seam::host::{ChildProgress, Host, Output, ProcessStats, ProgressReporter};
+use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use std::rc::Rc;
-
-/// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
-const ONE_CORE_PERCENT: u64 = 100;
-/// With more used memory than this, the pause of a fork counts as long: copying the page tables takes about 30 ms per GB.
-const FORKED_BYTES_MAX: u64 = 512 << 20;
-/// The same with one core, where the child also takes the CPU from the server for as long as it runs.
-const FORKED_BYTES_MAX_ON_ONE_CORE: u64 = 128 << 20;
-/// Beside a copy of the data, a fork must leave the available memory divided by this free: for page tables, the buffers of the
-/// child, and the part of the file that is not on disk yet.
-const RESERVE_SHARE: u64 = 16;
-/// Encoding a collection takes up to this many times as long as forking the same amount of memory.
-const ENCODING_COST_FACTOR: u64 = 128;
 
 /// What the snapshot for a diskless full resync must be like.
 #[derive(Clone, Copy, Debug)]
@@ -66,89 +55,6 @@ impl<'s> Destination<'s> {
             Self::Replicas(_) => None,
         }
     }
-}
-
-/// Gives the reason why `snapshot-method auto` does not fork, if there is one.
-type Obstacle = fn(&mut SaveContext<'_>) -> Option<String>;
-
-/// The table of decision 0016. It depends on sizes and never on measured times, so that an operator can predict it.
-fn obstacle_to_fork(context: &mut SaveContext<'_>) -> Option<String> {
-    // A copy of the data would otherwise take the room for the writes during a full resync.
-    let limit = context.config.limits.output_limit(ClientClass::Replica);
-    let has_replicas = !context.replication.replicas().is_empty();
-    let kept_bytes = if has_replicas { limit.hard_bytes } else { 0 };
-
-    election_forbids_fork(context)
-        .or_else(|| lack_of_memory(context, kept_bytes))
-        .or_else(|| pause_of_fork(context))
-}
-
-/// Why a fork could do lasting harm, if it could.
-fn danger_of_fork(context: &mut SaveContext<'_>) -> Option<String> {
-    election_forbids_fork(context).or_else(|| lack_of_memory(context, 0))
-}
-
-/// A fork stops all threads, including the one that tells the other members that this server is only busy.
-fn election_forbids_fork(context: &mut SaveContext<'_>) -> Option<String> {
-    let has_election = context.replication.has_election();
-    has_election
-        .then(|| "the other members could take the pause of a fork for a failure".to_owned())
-}
-
-/// The bytes of memory that a copy of data may take. `None` if the host does not know how much memory there is.
-pub(crate) fn free_memory(stats: &ProcessStats) -> Option<u64> {
-    let available = stats.available_memory;
-    (available > 0).then(|| available.saturating_sub(stats.rss + available / RESERVE_SHARE))
-}
-
-/// Why copy-on-write could take too much memory, if it could. `kept_bytes` must stay free for replicas.
-fn lack_of_memory(context: &mut SaveContext<'_>, kept_bytes: u64) -> Option<String> {
-    let stats = context.host.process_stats();
-    let needed = stats.used_memory;
-
-    // Spilling and fetching change the pages of hot values even if clients only read.
-    let limit = context.config.memory.maxmemory.bytes;
-    if context.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
-        return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
-    }
-
-    let available = stats.available_memory;
-    let free = free_memory(&stats)?;
-
-    // With slices, the writers of a value that is most of the data would wait for most of each snapshot. So do what Redis does.
-    let edited = context.keyspace.largest_edited_bytes() as u64;
-    let rest = needed.saturating_sub(edited);
-    if edited > usual_buffer_limit(&stats).max(rest) && rest <= free {
-        return None;
-    }
-
-    if needed > free {
-        return Some(format!(
-            "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
-            needed >> 20,
-            free >> 20
-        ));
-    }
-    ((stats.rss + needed).saturating_add(kept_bytes) > available)
-        .then(|| "replicas may need the memory that a child process would take".to_owned())
-}
-
-/// Why a fork would pause clients for longer than slices, if it would.
-fn pause_of_fork(context: &mut SaveContext<'_>) -> Option<String> {
-    let stats = context.host.process_stats();
-    let needed = stats.used_memory;
-
-    // With slices, a write to a value waits until that is encoded.
-    let largest = context.keyspace.largest_edited_bytes() as u64;
-    if largest > needed / ENCODING_COST_FACTOR {
-        return None;
-    }
-    let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
-    if has_one_core && needed > FORKED_BYTES_MAX_ON_ONE_CORE {
-        return Some("there is no second CPU for a child process".to_owned());
-    }
-    (needed > FORKED_BYTES_MAX)
-        .then(|| format!("forking {} MB would pause all clients", needed >> 20))
 }
 
 impl PersistenceState {
@@ -233,7 +139,7 @@ impl PersistenceState {
 
         let begun = self.begin_background(
             Destination::Backend(&save),
-            obstacle_to_fork,
+            Alternative::File,
             context,
             &options,
         );
@@ -333,7 +239,7 @@ impl PersistenceState {
                 return self.begin_in_child(streamed, context, options);
             }
             if method == SnapshotMethod::Auto
-                && obstacle_to_fork(context).is_none()
+                && self.obstacle_to_fork(Alternative::File, context).is_none()
                 && let Ok(writer) = self.begin_in_child(streamed, context, options)
             {
                 return Ok(writer);
@@ -344,19 +250,19 @@ impl PersistenceState {
             let line = format!("The snapshot for replicas cannot go through a file: {why}");
             context.log(log_event::SAVE_STARTED, &line);
             // One pause is better than writers that wait for the network. Once they have had to, so is the risk for the memory.
-            let obstacle: Obstacle = if wanted.attempt.follows_held_writes() {
+            let alternative = if wanted.attempt.follows_held_writes() {
                 // The buffers of the last attempt may still be resident, and copy-on-write needs their room.
                 context.host.purge_memory();
-                election_forbids_fork
+                Alternative::StreamThatHeldWrites
             } else {
-                danger_of_fork
+                Alternative::Stream
             };
-            return self.begin_background(streamed, obstacle, context, options);
+            return self.begin_background(streamed, alternative, context, options);
         }
 
         let file = TransferFile::new(self, save);
         let to = Destination::TransferFile(file.save());
-        let writer = self.begin_background(to, obstacle_to_fork, context, options)?;
+        let writer = self.begin_background(to, Alternative::File, context, options)?;
         if let Some(running) = &mut self.running {
             running.transfer_file = Some(file);
         }
@@ -393,7 +299,7 @@ impl PersistenceState {
     fn begin_background(
         &mut self,
         to: Destination<'_>,
-        obstacle: Obstacle,
+        alternative: Alternative,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
@@ -412,7 +318,7 @@ impl PersistenceState {
             return self.begin_in_child(to, context, options);
         }
 
-        let reason = match obstacle(context) {
+        let reason = match self.obstacle_to_fork(alternative, context) {
             Some(obstacle) => obstacle,
             None => match self.begin_in_child(to, context, options) {
                 Ok(writer) => return Ok(writer),
@@ -493,6 +399,13 @@ impl PersistenceState {
             SavedBy::Slices(_) => "in slices, without a child process".to_owned(),
         };
 
+        // Only a child that `auto` has chosen can be replaced by slices.
+        let is_watched = matches!(by, SavedBy::Child(_))
+            && context.config.persistence.snapshot_method == SnapshotMethod::Auto
+            && to
+                .file()
+                .is_none_or(|save| save.format == persistence::Format::Rdb);
+
         self.saves_begun += 1;
         self.running = Some(RunningSave {
             save: match to {
@@ -505,6 +418,7 @@ impl PersistenceState {
             changes: context.keyspace.change_count(),
             keys: context.keyspace.iter().map(|db| db.len() as u64).sum(),
             facts: ChildProgress::default(),
+            next_memory_check: is_watched.then_some(context.now.monotonic),
             written_at: None,
             _cold: options.cold.clone(),
         });
@@ -527,12 +441,14 @@ impl PersistenceState {
         }
     }
 
-    /// Whether a save in slices may need huge values, for which their writers must wait.
+    /// The bytes that one command or transaction may make a save in slices copy. `None` if no write can exceed them.
     #[inline]
     #[must_use]
-    pub(crate) fn may_save_huge_values(&self) -> bool {
-        let by = self.running.as_ref().map(|running| &running.by);
-        matches!(by, Some(SavedBy::Slices(slices)) if slices.may_have_huge_values)
+    pub(crate) fn copied_bytes_max(&self) -> Option<usize> {
+        match &self.running.as_ref()?.by {
+            SavedBy::Slices(slices) => slices.copied_bytes_max,
+            SavedBy::Child(_) => None,
+        }
     }
 
     /// Whether writes must wait, because the buffers of a save in slices are full.

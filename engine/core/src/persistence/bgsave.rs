@@ -1,5 +1,6 @@
 //! BGSAVE and BGREWRITEAOF: begins and ends RDB snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
 
+use super::child_watch::watch_child;
 use super::save::{FinishedSave, SaveContext};
 use super::schedule::DueSave;
 use super::state::{PersistenceState, RunningSave};
@@ -26,6 +27,10 @@ const FEED_PERIOD: Micros = Micros::from_millis(12);
 /// Why that was not possible; it was logged.
 pub(crate) fn start_save(ctx: &mut ServerCtx<'_>, purpose: SaveKind) -> Result<(), String> {
     flush_propagation(ctx);
+    if purpose == SaveKind::Base && ctx.server.persistence.erasure.awaits_rewrite() {
+        ctx.server.replication.note_erasure();
+    }
+
     let (persistence, mut context) = save_context(ctx);
     let started = persistence.start(purpose, &mut context);
     // The saved file is loaded without the earlier changes, so a SELECT must precede the next change.
@@ -34,6 +39,22 @@ pub(crate) fn start_save(ctx: &mut ServerCtx<'_>, purpose: SaveKind) -> Result<(
         report_fork(ctx);
     }
     started
+}
+
+/// Cancels the running save, which has not failed, and begins a new one of the same kind. Replicas that have waited for the old one
+/// are disconnected, and ask again.
+#[cold]
+pub(super) fn begin_save_again(server: &mut ServerState) {
+    let mut ctx = server.ctx();
+    let (persistence, mut context) = save_context(&mut ctx);
+    let running = persistence.running_save();
+    let purpose = running.and_then(|running| Some(running.save.as_ref()?.purpose));
+    persistence.cancel_save(&mut context);
+
+    // At once, or a script that waits for the end of BGSAVE would take the old file for the new one. An error is logged already.
+    if let Some(purpose) = purpose {
+        drop(start_save(&mut ctx, purpose));
+    }
 }
 
 /// Tells the latency monitor how long the fork of the new background save has blocked the process.
@@ -82,7 +103,6 @@ pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 /// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
     ctx.server.persistence.replay_cost.update(ctx.keyspace);
-    ctx.keyspace.refresh_largest_edited();
     let Some(due) = due_save(ctx) else { return };
     if let Some(why) = &due.why {
         ctx.host.log(log_event::SAVE_DUE, why);
@@ -152,13 +172,14 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
     Some(ended)
 }
 
-/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for long. Call it between turns.
+/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for long, or watches the memory of
+/// its child. Call it between turns.
 ///
 /// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
 #[inline]
 pub(crate) fn feed_snapshot(server: &mut ServerState) {
     let Some(last_slice) = server.persistence.slices_mut().map(|it| it.early.last()) else {
-        return;
+        return watch_child(server);
     };
     let now = server.latest_time().monotonic;
     if now.minus(server.now.monotonic) >= LONG_ITERATION && now.minus(last_slice) >= FEED_PERIOD {
@@ -197,6 +218,15 @@ fn run_early_slice(server: &mut ServerState, now: Micros) {
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
+    watch_child(server);
+    if server
+        .persistence
+        .slices_mut()
+        .is_some_and(|slices| slices.is_given_up())
+    {
+        begin_save_again(server);
+    }
+
     let early_nanos = server.persistence.slices_mut()?.early.end_iteration();
     let mut slice = TimeSlice::begin(server, Job::Snapshot);
     slice.shorten(early_nanos);

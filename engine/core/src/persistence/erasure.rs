@@ -95,6 +95,15 @@ impl ErasureState {
         self.running().is_some()
     }
 
+    /// Whether the running AOF rewrite, or else the next one, belongs to an erasure.
+    pub(super) fn awaits_rewrite(&self) -> bool {
+        match &self.latest {
+            Some(Latest::Running(erasure)) => erasure.stage == Stage::Rewriting,
+            Some(Latest::AwaitsRewrite) => true,
+            Some(Latest::Ended(_)) | None => false,
+        }
+    }
+
     pub(super) const fn has_failed(&self) -> bool {
         matches!(self.latest, Some(Latest::Ended(ErasureStatus::Failed)))
     }
@@ -109,12 +118,7 @@ impl PersistenceState {
 
     /// Whether an erasure wants the backlog on disk to be empty.
     pub(crate) fn erases_backlog(&self) -> bool {
-        let awaits_rewrite = match &self.erasure.latest {
-            Some(Latest::Running(erasure)) => erasure.stage == Stage::Rewriting,
-            Some(Latest::AwaitsRewrite) => true,
-            Some(Latest::Ended(_)) | None => false,
-        };
-        self.erasure.has_unerased_backlog || (awaits_rewrite && self.is_rewriting())
+        self.erasure.has_unerased_backlog || (self.erasure.awaits_rewrite() && self.is_rewriting())
     }
 
     /// Notices when the last file that an erasure has replaced is gone.
@@ -136,10 +140,12 @@ impl PersistenceState {
             Some(Latest::Running(_) | Latest::Ended(_)) | None => return,
         }
 
-        self.erasure.has_unerased_backlog = !context.config.persistence.aof_disable_auto_gc;
+        let may_keep_files = context.replication.has_stream() || self.history.is_some();
+        self.erasure.has_unerased_backlog =
+            may_keep_files && !context.config.persistence.aof_disable_auto_gc;
         self.recheck_unerased_backlog();
         if self.erasure.has_unerased_backlog && context.replication.has_reader_of_disk_backlog() {
-            let line = "The backlog on disk keeps deleted values until the replicas have finished their resyncs";
+            let line = "The backlog on disk keeps deleted values until the connected replicas have caught up";
             context.log(log_event::SAVE_ENDED, line);
         }
     }

@@ -51,6 +51,12 @@ fn child(view: &View<'_, '_>, out: &mut InfoFields) {
         Some(_) => "fork",
     };
     out.put("current_save_by", method);
+    let holds_writes = persistence.is_save_full() || view.ctx.keyspace.is_capture_awaited();
+    out.put("current_save_holds_writes", u8::from(holds_writes));
+    out.put(
+        "total_save_held_writes_ms",
+        persistence.writes_held_for.0 / 1000,
+    );
 }
 
 /// Writes the `rdb_*` fields: the last and the running snapshot, and the last load.

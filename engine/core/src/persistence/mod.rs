@@ -20,21 +20,25 @@ mod begin_save;
 mod bgsave;
 mod caches;
 mod checkpoint;
+mod child_watch;
 pub(crate) mod commands;
 mod copies;
 mod early_slices;
 mod erasure;
 mod exit;
 mod forkless;
+mod held_writes;
 mod history;
 pub(crate) mod info;
 mod load;
 mod replay_cost;
 mod save;
+mod save_method;
 mod schedule;
 mod seed;
 mod sending;
 mod set_aside;
+mod spare_room;
 mod spared_copies;
 mod state;
 mod store;
@@ -49,7 +53,7 @@ pub(crate) use aof::{
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use backend::selected_name;
 pub(crate) use backup::continue_backup;
-pub(crate) use begin_save::{ReplicaSnapshot, free_memory};
+pub(crate) use begin_save::ReplicaSnapshot;
 pub(crate) use bgsave::{
     WriteBackProgress, begin_due_save, cancel_running_save, check_save, feed_snapshot,
     next_snapshot_step, release_writers, report_fork, save_context, save_empty_snapshot,
@@ -58,6 +62,7 @@ pub(crate) use bgsave::{
 pub(crate) use checkpoint::write_back_slice;
 pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
+pub(crate) use held_writes::HeldWrites;
 pub(crate) use history::keep_history;
 pub(crate) use load::end::record_expired;
 pub(crate) use load::reload::{Reload, request_reload};
@@ -65,6 +70,7 @@ pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
 pub(crate) use save::{FinishedSave, report_listpack_form};
+pub(crate) use save_method::free_memory;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside, keep_room_for_aof};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

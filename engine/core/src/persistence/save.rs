@@ -109,7 +109,7 @@ impl SaveContext<'_> {
     /// The options for a snapshot that begins now, as configured. The caller adds the cold values.
     fn options_without_cold_values(&mut self) -> SnapshotOptions {
         let settings = &self.config.persistence;
-        let target = self.keyspace.target(settings.rdb_format);
+        let target = self.keyspace.snapshot_target(settings.rdb_format);
         SnapshotOptions {
             encoding: WriteOptions {
                 compression: if settings.rdbcompression {
@@ -268,7 +268,7 @@ impl PersistenceState {
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
         self.cancelled_files.remove_written();
         let Some(end) = self.poll_end(context) else {
-            self.abandon_stalled_save(context);
+            self.relieve_writers(context);
             return None;
         };
         let running = self.running.take()?;
@@ -301,24 +301,33 @@ impl PersistenceState {
         })
     }
 
-    /// Fails a save in slices whose disk has stalled. It counts as running until the disk answers, because its file is in use.
-    fn abandon_stalled_save(&mut self, context: &mut SaveContext<'_>) {
+    /// Gives the writers that wait for a save in slices more room. If there is none and the disk has stalled, abandons the save. That
+    /// counts as running until the disk answers, because its file is in use, and then begins again.
+    fn relieve_writers(&mut self, context: &mut SaveContext<'_>) {
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        let (purpose, is_for_replicas) = (running.purpose(), running.is_for_replicas());
+        let SavedBy::Slices(slices) = &mut running.by else {
+            return;
+        };
+
         let now = context.now.monotonic;
-        if let Some(running) = &mut self.running
-            && let is_for_replicas = running.is_for_replicas()
-            && let SavedBy::Slices(slices) = &mut running.by
-            && let Some(why) = slices.abandon_if_stalled(now, context.keyspace, is_for_replicas)
-        {
-            if is_for_replicas {
-                let line = format!("The snapshot for replicas is given up: {why}");
-                context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
-                return self.cancel_save(context);
-            }
-            let purpose = running.purpose();
-            let what = format!("{} is given up", activity_name(purpose));
-            context.log_failure(&what, why.message());
-            self.record_failure(purpose, why);
-            self.update_restriction(context.config);
+        let waited = slices.adapt_room(now, context.keyspace, context.host);
+        self.writes_held_for = self.writes_held_for.plus(waited);
+
+        let Some(why) = slices.abandon_if_stalled(now, context.keyspace, is_for_replicas) else {
+            return;
+        };
+        if is_for_replicas {
+            let line = format!("The snapshot for replicas is given up: {why}");
+            context.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+            self.cancel_save(context);
+        } else {
+            let activity = activity_name(purpose);
+            let line =
+                format!("{activity} is given up, and begins again when the disk answers: {why}");
+            context.log(log_event::SAVE_BEGUN_AGAIN, &line);
         }
     }
 
@@ -375,9 +384,7 @@ impl PersistenceState {
             failure.is_some() || running.written_at.is_some(),
             "a file that the store has not taken over counts as saved"
         );
-        let is_recorded = matches!(&running.by, SavedBy::Slices(slices) if slices.is_abandoned());
         match &failure {
-            Some(_) if is_recorded => {}
             Some(why) => self.note_failed_child(purpose, end, why, context),
             None => self.note_completed_save(running, peak_cow_bytes, context),
         }
@@ -492,7 +499,7 @@ impl PersistenceState {
         self.report_idempotent_ids(context, format);
 
         let configured = context.config.persistence.rdb_format;
-        let preferred = context.keyspace.target(configured).format;
+        let preferred = context.keyspace.snapshot_target(configured).format;
         let has_changed = self.reported_format.replace(format) != Some(format);
         if !has_changed || format == preferred {
             return;

@@ -140,6 +140,8 @@ pub(crate) struct RunningSave {
     pub(super) keys: u64,
     /// The last known progress.
     pub(super) facts: ChildProgress,
+    /// When the memory that its child takes is checked next. `None` if it is not watched.
+    pub(super) next_memory_check: Option<Micros>,
     /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
     pub(super) written_at: Option<Micros>,
     /// Keeps the cold values in their store until the save has ended.
@@ -152,11 +154,6 @@ impl RunningSave {
     pub(crate) fn purpose(&self) -> SaveKind {
         let save = self.save.as_ref();
         save.map_or(SaveKind::Snapshot, |save| save.purpose)
-    }
-
-    /// Whether a child process writes it.
-    pub(crate) const fn is_forked(&self) -> bool {
-        matches!(self.by, SavedBy::Child(_))
     }
 
     /// The file from which replicas read this snapshot as it grows. `None` if they take it from memory.
@@ -231,6 +228,10 @@ pub(crate) struct PersistenceState {
     pub(super) last_fork_us: u64,
     /// Number of forks since the start or CONFIG RESETSTAT.
     pub(super) forks: u64,
+    /// When a child was last cancelled for lack of memory.
+    pub(super) child_cancelled_at: Option<Micros>,
+    /// For how long saves in slices have held back writes, since the start.
+    pub(super) writes_held_for: Micros,
     /// Number of background saves that have begun. It also serves as the id of the latest one.
     pub(super) saves_begun: u64,
     /// The RDB format of the last snapshot, so that the server's log reports a format only once.
@@ -306,6 +307,8 @@ impl PersistenceState {
             load: LoadState::default(),
             last_fork_us: 0,
             forks: 0,
+            child_cancelled_at: None,
+            writes_held_for: Micros(0),
             saves_begun: 0,
             reported_format: None,
             has_reported_listpack_form: false,

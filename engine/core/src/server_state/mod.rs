@@ -147,7 +147,7 @@ impl ServerState {
             options.identity.pid,
         )
         .map_err(StartError::Persistence)?;
-        persistence.await_aof_lock(&mut *host, &config);
+        persistence.await_aof_lock(&mut *host, &config)?;
         if let Some(store) = options.cold {
             attach_cold_store(store, &mut keyspace, &mut persistence, &config, rng.bits())?;
         }
@@ -476,6 +476,7 @@ fn users(catalog: Catalog, config: &Config, host: &mut dyn Host) -> Result<Acl, 
         });
         loaded.map_err(StartError::AclFile)?;
     }
+    acl.apply_environment(config);
     Ok(acl)
 }
 

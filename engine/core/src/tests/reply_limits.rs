@@ -259,6 +259,25 @@ fn a_lone_request_is_served_if_the_process_has_room_for_it() {
 }
 
 #[test]
+fn a_request_that_may_double_and_a_queue_of_requests_are_not_lone() {
+    let value = vec![b'x'; 3 << 20];
+    let mut rig = rig_with_room(20 << 20);
+    let [queueing, writer] = [rig.connect(), rig.connect()];
+    rig.run(queueing, &["MULTI"]);
+    rig.send(queueing, &wire(&[b"SET", b"k", &value]));
+    rig.end_iteration();
+    rig.end_iteration();
+    assert!(rig.is_closed(queueing));
+
+    assert_eq!(rig.run(writer, &["CONFIG SET maxmemory 4mb"]), "+OK\r\n");
+    let request = wire(&[b"RPUSH", b"l", &[&value[..], &value].concat()]);
+    rig.send(writer, &request[..request.len() - 10]);
+    rig.end_iteration();
+    rig.end_iteration();
+    assert!(rig.is_closed(writer));
+}
+
+#[test]
 fn replies_that_pile_up_and_those_of_scripts_are_not_lone() {
     let mut rig = rig_with_room(20 << 20);
     let [deaf, other] = [rig.connect(), rig.connect()];

@@ -2,7 +2,8 @@
 //!
 //! Shape: each database passes its records to a `DatasetCapture` in steps; a record that is about to change is
 //! passed at once (`dovetail_memory::Capture`). The contents of a flushed database are kept until they are captured.
-//! A huge value would take too much memory that way, so its writers wait for the capture ([`Keyspace::await_capture`]).
+//! A huge value, or many values at once, would take too much memory that way, so their writers wait for the capture
+//! ([`Keyspace::await_capture`]).
 //! After SWAPDB, databases are captured under the numbers that they had when the capture began.
 //! Invariant: across all databases, at most one value is partly captured at a time.
 
@@ -102,12 +103,23 @@ impl Keyspace {
         self.release_captured();
     }
 
-    /// Whether a change of `key` should wait, because its value is huge and the running capture still needs it. The capture
-    /// takes that value next. [`Self::take_released_inputs`] tells when to ask again.
+    /// The bytes that a change of `key` would make the running capture copy. Values in their record are small, and count as 0. So
+    /// do values with cold pages, which the capture does not take in parts.
     #[must_use]
     #[inline]
+    pub fn uncaptured_bytes(&self, db: DbIndex, key: &Key<'_>) -> usize {
+        let entry = self.peek_db(db).store().uncaptured(key.hash, key.bytes);
+        let value = entry.and_then(object_in_memory);
+        let value = value.filter(|value| !value.has_cold_pages());
+        value.map_or(0, Value::estimated_memory)
+    }
+
+    /// Makes the running capture take the value of `key` next, if it has [uncaptured bytes](Self::uncaptured_bytes). Returns whether
+    /// a change should wait for that. [`Self::take_released_inputs`] tells when to ask again.
+    #[must_use]
     pub fn await_capture(&self, db: DbIndex, key: &Key<'_>) -> bool {
-        let must_wait = self.peek_db(db).store().await_capture(key.hash, key.bytes);
+        let store = self.peek_db(db).store();
+        let must_wait = self.uncaptured_bytes(db, key) > 0 && store.await_uncaptured(key.hash);
         if must_wait {
             self.count_awaited();
         }

@@ -8,7 +8,6 @@ use super::compression::Compression;
 use super::discarded::Discarded;
 use super::input_locks::InputLocks;
 use super::labels::LabelIndex;
-use super::largest::EditedValue;
 use super::modules::Modules;
 use super::own_expire_times::OwnExpireTimes;
 use crate::value::Value;
@@ -49,9 +48,7 @@ pub(super) struct Common {
     pub(super) change_count: Cell<u64>,
     /// How many of those changes were deletions of a key, which take no memory.
     deletion_count: Cell<u64>,
-    /// The largest value that clients were seen to change in place.
-    pub(super) largest_edited: Cell<Option<EditedValue>>,
-    /// How many huge values the running capture must take before their writers can go on.
+    /// How many values the running capture must take before their writers can go on.
     pub(super) awaited_values: Cell<usize>,
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,

@@ -66,6 +66,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     if hasher.knows_slots() {
         store.index_groups(slot_of);
     }
+    store.weigh_objects_by(super::large_values::weigh);
     store.set_clock(Rc::clone(&common.clock));
     store.set_context(common.modules.borrow().types.as_context());
     common.compression.prepare(&mut store);
@@ -403,7 +404,6 @@ impl Db {
             self.observers.key_removed(key.bytes);
             return None;
         }
-        self.common.note_edit(self.index, key.hash, entry.as_ref());
         if self.common.touching.get() {
             self.common
                 .access
@@ -427,7 +427,6 @@ impl Db {
                     !has_expired(entry.as_ref(), self.common.now_ms.get()),
                     "a write finds an expired key"
                 );
-                self.common.note_edit(self.index, key.hash, entry.as_ref());
                 if self.common.touching.get() {
                     access
                         .tracker(self.touch)

@@ -34,7 +34,13 @@ impl Keyspace {
     /// The servers for which snapshots and payloads are written, if `rdb-format` has the `configured` value.
     #[must_use]
     pub fn target(&self, configured: RdbFormat) -> Target {
-        let mut target = self.origin.target(configured);
+        self.origin.target(configured)
+    }
+
+    /// Like [`Self::target`], for snapshots only. A payload with idempotent ids gets a newer format by itself.
+    #[must_use]
+    pub fn snapshot_target(&self, configured: RdbFormat) -> Target {
+        let mut target = self.target(configured);
         // The server that the data came from must find the ids after a swap back. It cannot read their auxiliary field.
         if let Some(format) = self.origin.format_with_ids
             && configured == RdbFormat::Auto

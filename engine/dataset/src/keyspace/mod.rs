@@ -34,7 +34,7 @@ mod input_locks;
 pub mod journal;
 mod key;
 mod labels;
-mod largest;
+mod large_values;
 mod load;
 mod memory;
 mod modules;

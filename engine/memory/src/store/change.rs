@@ -239,6 +239,9 @@ impl<'a, T> EntryMut<'a, T> {
         }
 
         self.count_reshaped(old, new);
+        if object.is_some() || new.kind() == Kind::Object {
+            self.note_object();
+        }
         debug_assert_eq!(
             self.record().expire_time_word(),
             expire_time,

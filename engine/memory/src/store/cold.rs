@@ -104,8 +104,9 @@ impl<T> Store<T> {
         };
 
         // SAFETY: the search just found the item there.
-        let entry = unsafe { EntryMut::with_copy(self, segment, pos) };
+        let mut entry = unsafe { EntryMut::with_copy(self, segment, pos) };
         let mut object = entry.object_pointer()?;
+        entry.note_object();
         // SAFETY: the record owns the box, and the result borrows the store exclusively.
         Some(unsafe { object.as_mut() })
     }

@@ -113,8 +113,16 @@ impl<'a, T> EntryMut<'a, T> {
     #[inline]
     pub fn object_mut(&mut self) -> Option<&mut T> {
         let mut object = self.object_pointer()?;
+        self.note_object();
         // SAFETY: the record owns the box, and we hold the store exclusively.
         Some(unsafe { object.as_mut() })
+    }
+
+    /// Notes that the object of this record changes, appears or goes.
+    #[inline]
+    pub(super) fn note_object(&mut self) {
+        let locator = self.segment().locator(self.pos);
+        self.store.large_objects.note(&self.store.table, locator);
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! The records of one database: a hash table, and the parts that must learn of its changes.
 //!
-//! The store joins the [`Table`] with the indexes (`expire_times`, `inner_expire_times`, `groups`) and with `capture`. Each of
-//! these parts has its own state and sees only the table. The store tells them of each insertion, change and removal.
+//! The store joins the [`Table`] with the indexes (`expire_times`, `inner_expire_times`, `groups`), with `large_objects` and with
+//! `capture`. Each of these parts has its own state and sees only the table. The store tells them of each insertion, change and removal.
 //! Units: bytes; expire times in unix milliseconds.
 
 mod change;
@@ -24,6 +24,7 @@ use crate::expire_times::ExpireTimes;
 use crate::groups::Groups;
 use crate::hash::Probe;
 use crate::inner_expire_times::InnerExpireTimes;
+use crate::large_objects::{LargeObjects, Weigh};
 use crate::mover::Mover;
 use crate::pages::PageSource;
 use crate::radix_queue::Locator;
@@ -42,6 +43,7 @@ pub struct Store<T> {
     inner_expire_times: InnerExpireTimes,
     /// The index of keys by group, such as their hash slot in a cluster; `None` unless it was enabled.
     groups: Option<Groups>,
+    large_objects: LargeObjects<T>,
     captures: Captures<T>,
 }
 
@@ -62,6 +64,7 @@ impl<T> Store<T> {
             expire_times: ExpireTimes::default(),
             inner_expire_times: InnerExpireTimes::default(),
             groups: None,
+            large_objects: LargeObjects::new(|_| 0),
             captures: Captures::new(),
         }
     }
@@ -79,6 +82,19 @@ impl<T> Store<T> {
     /// Sets the data that [`EntryRef::dictionaries`] returns for all entries.
     pub fn set_dictionaries(&mut self, dictionaries: Rc<dyn Any>) {
         self.table.slab.dictionaries = dictionaries;
+    }
+
+    /// Says which objects [`Self::large_object_bytes`] counts. Call it while the store is empty.
+    pub fn weigh_objects_by(&mut self, weigh: Weigh<T>) {
+        self.large_objects = LargeObjects::new(weigh);
+    }
+
+    /// The bytes of all large objects. Cost: O(1).
+    pub fn large_object_bytes(&mut self) -> usize {
+        if self.is_empty() {
+            return 0;
+        }
+        self.large_objects.total(&self.table)
     }
 
     /// The lists of names that the records share.
@@ -157,6 +173,9 @@ impl<T> Store<T> {
         expire_time: Option<u64>,
     ) -> Position {
         self.captures.before_change(&self.table, probe);
+        if matches!(body, NewBody::Object(_)) {
+            self.large_objects.note(&self.table, probe.locator());
+        }
         let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
         if tag >= COMPRESSED_TAG {
             self.count_body(0, tag, &body);
@@ -232,6 +251,9 @@ impl<T> Store<T> {
         unsafe { self.table.remove_slot(segment, pos, before_merge) }
         self.table.requeue_at(locator);
         self.expire_times.limit_outdated(&mut self.table);
+        if freed.object.is_some() {
+            self.large_objects.note(&self.table, locator);
+        }
         freed.object
     }
 
@@ -329,6 +351,20 @@ impl<T> Store<T> {
         let (table, probe) = (&self.table, Probe::new(hash));
         self.find(hash, key)
             .is_some_and(|entry| self.captures.await_if_huge(table, probe, entry))
+    }
+
+    /// The record of `key`, whose hash is `hash`, if the running capture does not have all of it yet.
+    #[inline]
+    pub fn uncaptured(&self, hash: u64, key: &[u8]) -> Option<EntryRef<'_, T>> {
+        if !self.captures.needs(&self.table, Probe::new(hash)) {
+            return None;
+        }
+        self.find(hash, key)
+    }
+
+    /// Like [`Self::await_capture`], for an [uncaptured](Self::uncaptured) record that need not be huge.
+    pub fn await_uncaptured(&self, hash: u64) -> bool {
+        self.captures.await_any(&self.table, Probe::new(hash))
     }
 
     /// The number of records that [`Self::await_capture`] has asked for, and that are not captured yet.
@@ -434,6 +470,8 @@ impl<T> Store<T> {
     /// This frees a large store in slices: call it until the store is empty.
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
+
+        self.large_objects.clear();
 
         // Free the indexes first. Each `drain` returns false if the budget ends before it is done.
         if !self.expire_times.queues.drain(budget) {

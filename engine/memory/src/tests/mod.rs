@@ -8,6 +8,7 @@ mod expire_times;
 mod garbage;
 mod groups;
 mod inner_expire_times;
+mod large_objects;
 mod memory_order;
 mod model;
 mod mover;

@@ -73,6 +73,8 @@ pub trait AllocatorHost {
     }
     /// Tells the allocator to return unused memory to the system.
     fn purge_memory(&mut self) {}
+    /// Tells the allocator that a snapshot is being decoded, or no longer. A large value passes through buffers that nothing reuses.
+    fn set_decoding(&mut self, _is_decoding: bool) {}
     /// The statistics of the allocator as text, for MEMORY MALLOC-STATS.
     fn malloc_stats(&mut self) -> String {
         String::new()

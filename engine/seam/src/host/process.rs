@@ -87,6 +87,15 @@ pub trait ProcessHost {
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats::default()
     }
+    /// [`ProcessStats::available_memory`] alone, which a host should know without a system call.
+    fn available_memory(&mut self) -> u64 {
+        self.process_stats().available_memory
+    }
+    /// The bytes of memory that this process and its children can still take before the system runs out, measured now. The page
+    /// cache counts as unused. `None` if that is not known.
+    fn unused_memory(&mut self) -> Option<u64> {
+        None
+    }
     /// How many CPUs this process may use.
     fn cpus(&self) -> u32 {
         1

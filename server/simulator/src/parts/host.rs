@@ -62,6 +62,7 @@ struct State {
     config_file: Option<PathBuf>,
     used_memory: u64,
     available_memory: u64,
+    unused_memory: Option<u64>,
     /// The signals that the engine has not taken yet.
     signals: Vec<StopSignal>,
     meter: Option<Rc<Meter>>,
@@ -115,6 +116,7 @@ impl SimProcess {
             config_file: None,
             used_memory: 0,
             available_memory: 0,
+            unused_memory: None,
             signals: Vec::new(),
             meter: None,
             counts_memory: true,
@@ -140,6 +142,11 @@ impl SimProcess {
     /// Sets how many bytes the machine seems to have.
     pub fn set_available_memory(&self, bytes: u64) {
         self.0.borrow_mut().available_memory = bytes;
+    }
+
+    /// Sets the memory that the process and its child can still take.
+    pub fn set_unused_memory(&self, bytes: u64) {
+        self.0.borrow_mut().unused_memory = Some(bytes);
     }
 
     /// Sends the process SIGTERM. The caller must wake the engine.
@@ -281,6 +288,10 @@ impl ProcessHost for SimHost {
             available_memory: self.state().available_memory,
             ..ProcessStats::default()
         }
+    }
+
+    fn unused_memory(&mut self) -> Option<u64> {
+        self.state().unused_memory
     }
 
     fn on_ready(&mut self, _config: &Config) {

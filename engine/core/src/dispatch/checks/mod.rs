@@ -8,7 +8,6 @@
 //! | ACL permissions | yes | when queued, at EXEC | yes | | |
 //! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
 //! | redirection to the primary | yes | when queued, at EXEC | | | |
-//! | length of the keys, with change data capture | yes | when queued | yes | | |
 //! | kind of command | | when queued | not `noscript` | on data, or a script | on data, or a script |
 //! | persistence | yes | at EXEC | first write | | |
 //! | role of the server, number of replicas | yes | at EXEC | first write | | |
@@ -29,7 +28,6 @@
 //!
 //! The order of the checks is visible to clients: the first error is the reply.
 
-mod long_keys;
 pub(crate) mod redirect;
 pub(crate) mod rules;
 pub(crate) mod slots;
@@ -39,7 +37,6 @@ mod tested;
 pub(crate) use tested::admit_tested_client;
 
 use crate::ctx::{Caller as _, ServerCtx};
-use long_keys::check_key_lengths;
 use redirect::check_redirect;
 use rules::check_rules;
 use slots::{ScriptSlots, check_slots};
@@ -170,7 +167,6 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId, args: &A
         || ctx.server.persistence.restriction() != PersistenceRestriction::None
         || ctx.server.persistence.is_save_full()
         || request_awaits_snapshot(ctx, command, args)
-        || check_key_lengths(ctx, command, args).is_err()
 }
 
 /// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
@@ -228,7 +224,6 @@ pub(crate) fn admit_client(
     check_rules(ctx, flags, command, args)?;
     check_slots(ctx, flags, command, args)?;
     check_redirect(ctx, flags, command, args)?;
-    check_key_lengths(ctx, command, args)?;
     check_modes(ctx, flags, command, args)?;
     if flags.intersects(SessionFlags::OUTPUT_LOST) && only_replies(ctx, command, args) {
         return Err(Refusal::Skipped);
@@ -720,7 +715,6 @@ fn admit_script(
         return Err(request.script_error(denial, &user));
     }
     check_slots_in_script(ctx, script.slots, command, args)?;
-    check_key_lengths(ctx, command, args)?;
     // A write is checked only once (`MAY_WRITE`), so that the script is never refused halfway.
     if writes && !session_flags.intersects(SessionFlags::MAY_WRITE) {
         check_first_write(ctx)?;

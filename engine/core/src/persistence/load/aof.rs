@@ -263,7 +263,7 @@ fn replay(
         // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
         Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(
             "The append only file {name} has a command that cannot be executed, '{}' at byte {offset}: {error}. \
-             Restore the file from a backup, or remove this command from it",
+             Restore the file from a backup, or remove this command and all lines that begin with #DT: from it",
             shown(args.get(0))
         )),
     }

@@ -50,22 +50,27 @@ pub(super) fn end_aof(
         Tail::Record { cut } => ("ends inside a command", cut, WithoutCopy::Cut),
         Tail::Transaction { cut } => ("ends inside a transaction", cut, WithoutCopy::Cut),
         Tail::Zeros { cut, .. } => ("ends with zeros", cut, WithoutCopy::Cut),
-        Tail::Edited { cut } => (
-            "ends with the checksum of removed commands",
-            cut,
-            WithoutCopy::Cut,
-        ),
+        Tail::Edited { cut } => return drop_stale_checksum(server, loading, reader, cut),
         Tail::Hole {
             cut,
             is_last_batch: true,
         } => ("ends with a torn value", cut, WithoutCopy::Cut),
+        // The other members may count on the later writes.
+        Tail::Hole { cut, .. } if server.replication.is_linearizable() => {
+            let file = loading.file();
+            let advice = advice_on_damage(server, file);
+            return Err(format!(
+                "The append only file {} has a damaged value at byte {cut}, before later writes. {advice}",
+                file.name
+            ));
+        }
         Tail::Hole { cut, .. } => (
             "has a torn value among its unsynced writes",
             cut,
             WithoutCopy::Refuse,
         ),
     };
-    expect_truncatable(server, loading, tail, &format!("it {what} at byte {cut}"))?;
+    expect_truncatable(server, loading, &format!("it {what} at byte {cut}"))?;
 
     let name = loading.file().name.clone();
     let outcome = cut_off(server, loading, reader, cut, without_copy)?;
@@ -78,13 +83,31 @@ pub(super) fn end_aof(
     Ok(())
 }
 
-/// Fails unless the start may cut `tail` off the current file. `what` describes it.
-fn expect_truncatable(
-    server: &ServerState,
-    loading: &Loading,
-    tail: Tail,
-    what: &str,
+/// Cuts off the checksum line at `cut`, some of whose commands were removed by hand. That loses no write.
+fn drop_stale_checksum(
+    server: &mut ServerState,
+    loading: &mut Loading,
+    reader: &Reader,
+    cut: u64,
 ) -> LoadResult<()> {
+    let file = loading.file();
+    let what = format!(
+        "Commands were removed from the end of the append only file {}, but not their checksum",
+        file.name
+    );
+    // The other members count on this one to have all that it has acknowledged.
+    if server.replication.is_linearizable() {
+        return Err(format!("{what}. {}", advice_on_damage(server, file)));
+    }
+
+    let outcome = cut_off(server, loading, reader, cut, WithoutCopy::Cut)?;
+    let line = format!("{what}: {outcome}");
+    server.host.log(log_event::AOF_TRUNCATED, &line);
+    Ok(())
+}
+
+/// Fails unless the start may cut a torn end off the current file. `what` describes it.
+fn expect_truncatable(server: &ServerState, loading: &Loading, what: &str) -> LoadResult<()> {
     let file = loading.file();
     let problem = format!(
         "Unexpected end of file reading the append only file {}: {what}",
@@ -96,8 +119,6 @@ fn expect_truncatable(
         Err(format!(
             "{problem}, but it is not the last file of the log. {advice}"
         ))
-    } else if matches!(tail, Tail::Edited { .. }) && server.replication.is_linearizable() {
-        Err(format!("{problem}. {}", advice_on_damage(server, file)))
     } else if !server.config.persistence.aof_load_truncated {
         Err(format!(
             "{problem}. All data before that are intact. To start with them, set aof-load-truncated to yes, or run: \

@@ -31,7 +31,7 @@ use aof::{AofPart, load_commands};
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_command::{SnapshotAuthor, module};
+use dovetail_command::module;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::cold::CheckpointLoad;
 use dovetail_dataset::keyspace::{EventClasses, KeyName, LoadCounts};
@@ -62,7 +62,7 @@ pub(super) struct LoadState {
     /// How many keys the last load has stored, and how many it found expired, for INFO.
     last_load: LoadCounts,
     has_loaded_history: bool,
-    snapshot_author: SnapshotAuthor,
+    redis_of_snapshot: Option<(u64, u64)>,
 }
 
 impl LoadState {
@@ -107,9 +107,9 @@ impl PersistenceState {
         self.load.is_async_loading
     }
 
-    /// Which program has written the last snapshot that was loaded.
-    pub(crate) const fn snapshot_author(&self) -> SnapshotAuthor {
-        self.load.snapshot_author
+    /// The major and minor version of Redis, if it has written the last snapshot that was loaded.
+    pub(crate) const fn redis_of_snapshot(&self) -> Option<(u64, u64)> {
+        self.load.redis_of_snapshot
     }
 
     /// The client that waits for DEBUG RELOAD or DEBUG LOADAOF.
@@ -637,7 +637,12 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
     };
 
     let (is_done, offset) = match &mut reading {
-        OpenPart::Snapshot(part) => (load_keys(server, loading, part, budget)?, part.offset()),
+        OpenPart::Snapshot(part) => {
+            server.host.set_decoding(true);
+            let loaded = load_keys(server, loading, part, budget);
+            server.host.set_decoding(false);
+            (loaded?, part.offset())
+        }
         OpenPart::Log(part) => (load_commands(server, loading, part, budget)?, part.offset()),
     };
     loading.reading = match reading {

@@ -14,7 +14,6 @@ use dovetail_base::map::{self, Set};
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
-use dovetail_command::SnapshotAuthor;
 use dovetail_command::module::CachePart;
 use dovetail_dataset::keyspace::cold::CheckpointField;
 use dovetail_dataset::keyspace::{Duplicate, Expired, Keyspace, LoadCounts};
@@ -293,8 +292,8 @@ fn read_aux_field(
             let db = number().and_then(|db| u32::try_from(db).ok());
             position.db = db.filter(|db| (*db as usize) < server.keyspace.count());
         }
-        b"redis-ver" => server.persistence.load.snapshot_author = author_of(value),
-        b"valkey-ver" => server.persistence.load.snapshot_author = SnapshotAuthor::Other,
+        b"redis-ver" => server.persistence.load.redis_of_snapshot = redis_version(value),
+        b"valkey-ver" => server.persistence.load.redis_of_snapshot = None,
         b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}
     }
@@ -304,14 +303,13 @@ fn read_aux_field(
     }
 }
 
-/// The author of a snapshot whose field `redis-ver` is `version`. Dovetail always writes the same version there.
-fn author_of(version: &[u8]) -> SnapshotAuthor {
-    let mut numbers = version.split(|byte| *byte == b'.').map(parse_u64);
-    match (numbers.next(), numbers.next()) {
-        _ if version == dovetail_config::REDIS_VERSION.as_bytes() => SnapshotAuthor::Other,
-        (Some(Some(major)), Some(Some(minor))) => SnapshotAuthor::Redis(major, minor),
-        _ => SnapshotAuthor::Unknown,
+/// The major and minor version in the field `redis-ver`, unless it is the one that Dovetail always writes.
+fn redis_version(field: &[u8]) -> Option<(u64, u64)> {
+    if field == dovetail_config::REDIS_VERSION.as_bytes() {
+        return None;
     }
+    let mut numbers = field.split(|byte| *byte == b'.').map(parse_u64);
+    Some((numbers.next()??, numbers.next()??))
 }
 
 /// Redis 6 and older store their scripts in snapshots: the commands that follow may call them.

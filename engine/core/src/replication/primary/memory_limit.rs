@@ -9,7 +9,7 @@
 
 use crate::client::end_output_at_limit;
 use crate::server_state::ServerState;
-use dovetail_config::{ClientClass, STANDARD_OUTPUT_LIMITS, SnapshotMethod};
+use dovetail_config::{ClientClass, STANDARD_OUTPUT_LIMITS};
 
 /// A replica may always be behind by the available memory divided by this. Dropping it would free too little.
 const GUARANTEED_SHARE: u64 = 32;
@@ -61,16 +61,6 @@ fn check_slowest_replica(server: &mut ServerState, guaranteed: u64, growth: u64)
 
 fn has_room(server: &mut ServerState, growth: u64) -> bool {
     let stats = server.host.process_stats();
-    let mut needed = stats.rss.max(stats.used_memory) + COPIES_OF_WRITES * growth;
-
-    // `snapshot-method auto` has forked because there was room for a copy of the data, so that room is taken.
-    let has_child = server
-        .persistence
-        .running_save()
-        .is_some_and(|save| save.is_forked());
-    if has_child && server.config.persistence.snapshot_method == SnapshotMethod::Auto {
-        let changes = server.replication.backlog.memory() as u64;
-        needed += stats.used_memory.saturating_sub(changes);
-    }
+    let needed = stats.rss.max(stats.used_memory) + COPIES_OF_WRITES * growth;
     needed + stats.available_memory / RESERVE_SHARE <= stats.available_memory
 }

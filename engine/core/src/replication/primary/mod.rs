@@ -14,7 +14,6 @@ pub(super) mod catch_up;
 pub(super) mod disk_backlog;
 pub(super) mod failover;
 mod formats;
-mod held_writes;
 pub(super) mod leading;
 pub(super) mod memory_limit;
 pub(super) mod missing_modules;

@@ -139,7 +139,8 @@ impl Snapshots {
             return self.begin_seed(server, &waiting);
         }
 
-        let preferred = server.keyspace.target(server.config.persistence.rdb_format);
+        let configured = server.config.persistence.rdb_format;
+        let preferred = server.keyspace.snapshot_target(configured);
         let file = Target {
             format: server.keyspace.snapshot_format(preferred.format),
             ..preferred

@@ -4,15 +4,15 @@
 //! transfer file (`persistence::transfer_file`), which each receiver reads at its own pace while it grows. The server's own snapshot
 //! file is read in the same way.
 //! Invariant: writers do not wait for a receiver. The exception is a server that has no usable disk and cannot leave the waiting to a
-//! child process; `held_writes` bounds their wait there.
+//! child process; [`HELD_WRITES_MAX`] bounds their wait there.
 
-use super::held_writes::HeldWrites;
 use super::pace::Pace;
 use super::replicas::{FileTransfer, Replica, Stage};
 use super::resync::replica_name;
 use super::send::drop_replica;
 use crate::client::Clients;
 use crate::memory::snapshot_bytes;
+use crate::persistence::HeldWrites;
 use crate::persistence::{Attempt, FinishedSave, REMOVAL_TIME, check_save, check_transfer_room};
 use crate::replication::Replication;
 use crate::replication::stream::history::ReplicationId;
@@ -25,6 +25,8 @@ use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::Save;
 use std::path::Path;
 
+/// A streamed snapshot is given up when it has held back writes for this long.
+const HELD_WRITES_MAX: Micros = Micros::from_secs(2);
 /// The value of [`window_bytes`] on a quiet server.
 const QUIET_WINDOW_BYTES: usize = 2 << 20;
 /// Its largest value. A socket rarely takes more in one iteration.
@@ -291,7 +293,7 @@ impl Transfers {
             && !self.attempt.follows_held_writes();
         let are_held = fills_store || delays_huge_value || server.persistence.is_save_full();
         self.held_writes.update(server.now.monotonic, are_held);
-        if !self.held_writes.have_waited_too_long() {
+        if !self.held_writes.have_waited(HELD_WRITES_MAX) {
             return;
         }
 

@@ -360,11 +360,11 @@ fn apply_commands(
     Ok(())
 }
 
-/// Whether `changes`, which run together, must wait until a snapshot in slices has written a huge value.
+/// Whether `changes`, which run together, must wait until a snapshot in slices has written the values that they would change.
 #[inline]
 fn awaits_snapshot<'a>(ctx: &mut ServerCtx<'_>, changes: impl Iterator<Item = Args<'a>>) -> bool {
     let known = changes.filter_map(|args| Some((find_command(ctx, &args).ok()?, args)));
-    if !ctx.server.persistence.may_save_huge_values() || !unit_awaits_snapshot(ctx, known) {
+    if !unit_awaits_snapshot(ctx, known) {
         return false;
     }
 

@@ -29,6 +29,8 @@ pub(crate) struct Backlog {
     open: Vec<u8>,
     /// Offset of the first byte in the backlog.
     begin: u64,
+    /// The offset at which the last erasure has begun its rewrite. Earlier bytes may have deleted values.
+    erased_end: u64,
     /// The earlier replication IDs of these bytes. A replica or a replication log can be several failovers behind.
     earlier_ids: Ancestors,
 }
@@ -53,6 +55,16 @@ impl Backlog {
     #[must_use]
     pub(crate) fn end(&self) -> u64 {
         self.begin + self.len()
+    }
+
+    /// Notes that an erasure removes the stream so far from the disk.
+    pub(in crate::replication) fn note_erasure(&mut self) {
+        self.erased_end = self.end();
+    }
+
+    /// The offset of the last [`Self::note_erasure`]; 0 if this stream has had none.
+    pub(in crate::replication) const fn erased_end(&self) -> u64 {
+        self.erased_end
     }
 
     /// Number of bytes in the backlog.
@@ -181,6 +193,7 @@ impl Backlog {
             return;
         }
 
+        self.erased_end = self.erased_end.min(end);
         let len = usize::try_from(end - self.begin).unwrap_or(usize::MAX);
         if let Some(block) = self.full.get(len / BLOCK_BYTES) {
             self.open = block.to_vec();

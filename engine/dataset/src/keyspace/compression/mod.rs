@@ -137,8 +137,6 @@ pub(super) struct Compression {
     short_len: Cell<usize>,
     /// Set while compression is on, or its dictionaries or its cache still take memory.
     is_in_use: Cell<bool>,
-    /// See [`Keyspace::forbid_dictionaries`].
-    are_dictionaries_forbidden: Cell<bool>,
     /// See [`Keyspace::node_codec`].
     node_codec: Cell<Option<NodeCodec>>,
     dictionaries: Rc<Dictionaries>,
@@ -218,9 +216,7 @@ impl Compression {
         }
 
         // The trainer also sees the strings that do not shrink, because they may with another dictionary.
-        if !self.are_dictionaries_forbidden.get() {
-            current.trainer.observe(text, body.len(), origin);
-        }
+        current.trainer.observe(text, body.len(), origin);
         let is_worthwhile = rules.is_forced || saves_enough(text.len(), body.len());
         if is_worthwhile {
             state.stats.compressed += 1;
@@ -230,13 +226,12 @@ impl Compression {
         is_worthwhile
     }
 
-    /// The newest dictionary of `backend` that may be used. If it has none, an empty one is added.
+    /// The newest dictionary of `backend` that is not tainted. If it has none, an empty one is added.
     fn newest_of(&self, backend: CompressorEntry) -> Result<Current, SeamError> {
         let list = self.dictionaries.list();
-        let newest = list.iter().rfind(|known| {
-            let is_allowed = known.bytes.is_empty() || !self.are_dictionaries_forbidden.get();
-            known.backend.name == backend.name && !known.is_tainted && is_allowed
-        });
+        let newest = list
+            .iter()
+            .rfind(|known| known.backend.name == backend.name && !known.is_tainted);
         if let Some(newest) = newest {
             return Ok(Current {
                 number: newest.number,
@@ -254,13 +249,6 @@ impl Compression {
             backend,
             trainer: Trainer::new(&[], self.seed),
         })
-    }
-
-    /// Chooses the current dictionary again, and drops the samples.
-    fn choose_current(&self, state: &mut State) {
-        // An empty dictionary always works (`Compressor`, rule 3). If not, it is safer to stop compressing.
-        let backend = state.current.take().map(|current| current.backend);
-        state.current = backend.and_then(|backend| self.newest_of(backend).ok());
     }
 
     fn free_number(&self) -> u8 {
@@ -359,15 +347,6 @@ impl Keyspace {
         maxmemory: u64,
     ) -> Option<Result<Trial, SeamError>> {
         self.common.compression.train(now, maxmemory)
-    }
-
-    /// Sets whether new strings get the empty dictionary, so that their size tells nothing about other values. No dictionary
-    /// is trained meanwhile. Stored strings keep theirs, because they might not fit into memory otherwise.
-    pub fn forbid_dictionaries(&mut self, is_forbidden: bool) {
-        let compression = &self.common.compression;
-        if compression.are_dictionaries_forbidden.replace(is_forbidden) != is_forbidden {
-            compression.choose_current(&mut compression.state.borrow_mut());
-        }
     }
 
     /// Whether a dictionary is being trained, so that [`Self::train_dictionary`] must be called again soon.

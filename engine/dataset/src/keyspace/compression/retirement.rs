@@ -76,7 +76,10 @@ impl Keyspace {
         let compression = &self.common.compression;
         let state = &mut *compression.state.borrow_mut();
         compression.dictionaries.taint();
-        compression.choose_current(state);
+
+        // An empty dictionary always works (`Compressor`, rule 3). If not, it is safer to stop compressing.
+        let backend = state.current.take().map(|current| current.backend);
+        state.current = backend.and_then(|backend| compression.newest_of(backend).ok());
         if self.has_tainted_dictionaries() {
             state.sweep.begin();
         }

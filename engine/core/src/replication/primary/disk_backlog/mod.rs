@@ -152,17 +152,24 @@ fn give_up(server: &mut ServerState, id: ConnId, why: &str) {
 }
 
 impl Replication {
-    /// Whether a replica is in a resync or a repair, and so reads the backlog on disk or may have to. One that is online gets
-    /// its changes from memory, however far behind it is.
+    /// Notes that the rewrite of an erasure begins.
+    pub(crate) fn note_erasure(&mut self) {
+        self.backlog.note_erasure();
+    }
+
+    /// Whether a connected replica reads the files that the last erasure has replaced, or may have to.
     pub(crate) fn has_reader_of_disk_backlog(&self) -> bool {
-        let is_syncing = |row: &Replica| {
-            !row.wants_snapshot_only
-                && (row.stage != Stage::Online || !row.keys_to_restate.is_empty())
+        let is_syncing =
+            |row: &Replica| row.stage != Stage::Online || !row.keys_to_restate.is_empty();
+        // If its changes outgrow the memory, it reconnects and reads them from disk.
+        let lags = |row: &Replica| {
+            row.sent_offset.saturating_sub(row.unsent_bytes) < self.backlog.erased_end()
         };
+        let is_reader = |row: &Replica| !row.wants_snapshot_only && (is_syncing(row) || lags(row));
         // A member plans its repair before it asks for a resync.
         let is_member = |row: &Replica| row.ballot.is_some();
         self.aof_hold.is_some()
-            || self.replicas.servers().any(is_syncing)
+            || self.replicas.servers().any(is_reader)
             || self.replicas.in_handshake().any(is_member)
     }
 }

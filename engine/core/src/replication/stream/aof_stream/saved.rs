@@ -69,11 +69,12 @@ impl Replication {
             return SavedBacklog::default();
         };
 
-        // Only a primary that is connected to the log knows how much the log has. Other servers keep the whole
-        // backlog, which can have values that were deleted since.
+        // Only a primary that is connected to the log knows how much the log has. Other servers keep their whole
+        // backlog, but must not bring back what an erasure has removed.
         let is_log = |row: &&Replica| row.conn.is_link() && row.is_follower();
         let logs = self.replicas.iter().filter(is_log);
-        let logged = logs.map(|row| row.acked_offset).min().unwrap_or(0);
+        let logged = logs.map(|row| row.acked_offset).min();
+        let logged = logged.unwrap_or_else(|| self.backlog.erased_end());
         let begin = if self.has_confirming_link() {
             logged.clamp(self.backlog.begin(), position.offset)
         } else {

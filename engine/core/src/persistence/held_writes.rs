@@ -1,25 +1,24 @@
-//! Decides when a diskless snapshot has held back the writes of clients for too long.
+//! Measures for how long a snapshot in slices has held back the writes of clients.
 
 use dovetail_base::Micros;
 
-/// A diskless snapshot is given up when it has held back writes for this long.
-const WAITED_MAX: Micros = Micros::from_secs(2);
 /// Time in which writes go on makes up for this many times as much waiting. It must not end the count at once, because even
-/// the slowest replica makes room for a moment whenever it reads.
+/// the slowest disk or replica makes room for a moment whenever it takes some bytes.
 const RECOVERY_FACTOR: u64 = 9;
 
 /// How long writes have lately waited.
 #[derive(Debug, Default)]
-pub(super) struct HeldWrites {
+pub(crate) struct HeldWrites {
     waited: Micros,
     updated_at: Micros,
     are_held: bool,
 }
 
 impl HeldWrites {
-    /// Notes whether writes are held from `now` on.
-    pub(super) fn update(&mut self, now: Micros, are_held: bool) {
+    /// Notes whether writes are held from `now` on. Returns for how long they were held since the last call.
+    pub(crate) fn update(&mut self, now: Micros, are_held: bool) -> Micros {
         let passed = now.minus(self.updated_at);
+        let held = if self.are_held { passed } else { Micros(0) };
         self.waited = if self.are_held {
             self.waited.plus(passed)
         } else {
@@ -28,10 +27,12 @@ impl HeldWrites {
         };
         self.updated_at = now;
         self.are_held = are_held;
+        held
     }
 
-    pub(super) fn have_waited_too_long(&self) -> bool {
-        self.are_held && self.waited >= WAITED_MAX
+    /// Whether writes are held, and have lately waited for `time`.
+    pub(crate) fn have_waited(&self, time: Micros) -> bool {
+        self.are_held && self.waited >= time
     }
 }
 
@@ -47,7 +48,7 @@ mod tests {
                 writes.update(Micros(millis * 1000), millis % 100 < held_percent);
             }
             assert_eq!(
-                writes.have_waited_too_long(),
+                writes.have_waited(Micros::from_secs(2)),
                 is_too_long,
                 "{held_percent}%"
             );
