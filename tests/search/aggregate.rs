@@ -293,7 +293,7 @@ fn the_limits_of_results_hold_without_limit_too(setup: &Setup) -> Result<()> {
     check(
         client,
         "FT.SEARCH i * NOCONTENT SORTBY n LIMIT 1 2",
-        "[4 d2]",
+        "[4 d2 d3]",
     )?;
     Ok(())
 }

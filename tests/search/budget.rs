@@ -229,8 +229,7 @@ fn many_indexes_take_a_key_in_the_background_and_queries_wait(setup: &Setup) -> 
     ensure!(replies[3].encode() == b"*1\r\n:1\r\n", "{}", replies[3]);
     ensure!(named(&replies[2], "indexing")?.integer() == Some(1));
     await_index(client, "i8")?;
-    ensure!(indexed(client, "i8")?.0 == 1);
-    Ok(())
+    client.expect("FT.SEARCH i8 * LIMIT 0 0", "*1\r\n:1\r\n")
 }
 
 fn a_transaction_finds_its_own_long_writes_in_each_index(setup: &Setup) -> Result<()> {

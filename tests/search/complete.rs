@@ -4,7 +4,7 @@ use crate::hidden::two_nodes;
 use crate::life::{OK, must};
 use crate::{brief, named};
 use anyhow::{Result, ensure};
-use dovetail_tests::{Client, Setup, one_poller};
+use dovetail_tests::{Client, Setup, one_poller, until};
 use std::f64::consts::TAU;
 
 one_poller! {
@@ -13,6 +13,8 @@ one_poller! {
     documents_in_any_language_are_found,
     a_polygon_with_many_points_is_found,
     no_part_of_a_split_and_no_highlight_is_dropped,
+    a_missing_value_drops_no_row_from_a_sum,
+    what_has_expired_is_not_counted_before_it_is_removed,
 }
 
 const CREATE: &str = "FT.CREATE i SCHEMA number TAG name TEXT amount NUMERIC";
@@ -104,7 +106,9 @@ fn documents_in_any_language_are_found(setup: &Setup) -> Result<()> {
     for language in ["english", "de", "polish", "pl", "ja", "ko"] {
         must(
             &mut client,
-            &format!("HSET {language} title laptop kind computer language {language}"),
+            &[&format!(
+                "HSET {language} title laptop kind computer language {language}"
+            )],
         )?;
     }
     client.expect("FT.SEARCH i laptop LIMIT 0 0", "*1\r\n:6\r\n")?;
@@ -158,5 +162,47 @@ fn no_part_of_a_split_and_no_highlight_is_dropped(setup: &Setup) -> Result<()> {
     let query = "no*|".repeat(300) + "la*";
     let found = client.say(&format!("FT.SEARCH i {query} HIGHLIGHT RETURN 1 t"))?;
     assert_eq!(brief(&found), "[1 k [t <b>last</b>]]");
+    Ok(())
+}
+
+fn a_missing_value_drops_no_row_from_a_sum(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    client.expect(CREATE, OK)?;
+    must(&mut client, &["HSET a amount 10 tax 1", "HSET b amount 20"])?;
+
+    for step in ["APPLY @tax*2 AS double", "FILTER @tax>0||@amount>10"] {
+        let sum = client.say(&format!(
+            "FT.AGGREGATE i * LOAD 2 @tax @amount {step} {SUM}"
+        ))?;
+        assert_eq!(brief(&sum), "[1 [sum 30]]", "{step}");
+    }
+    Ok(())
+}
+
+fn what_has_expired_is_not_counted_before_it_is_removed(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    client.expect(CREATE, OK)?;
+    client.expect("DEBUG SET-ACTIVE-EXPIRE 0", OK)?;
+    add_orders(&mut client)?;
+    let mut expiries: Vec<_> = (3..500).map(|n| format!("PEXPIRE {{b}}{n} 1")).collect();
+    expiries.push("HPEXPIRE {b}1 1 FIELDS 2 number amount".to_owned());
+    expiries.push("HPEXPIRE {b}2 1 FIELDS 3 number name amount".to_owned());
+    expiries.push("SET last x PX 1".to_owned());
+    let words = |line: &String| line.split(' ').map(str::to_owned).collect();
+    client.pipeline(&expiries.iter().map(words).collect::<Vec<Vec<_>>>())?;
+    until("all have expired", || {
+        Ok((client.say("EXISTS last")?.integer() == Some(0)).then_some(()))
+    })?;
+
+    for (request, expected) in [
+        ("FT.SEARCH i * LIMIT 0 0", "[2]"),
+        ("FT.SEARCH i @number:{ab*} NOCONTENT", "[1 {b}0]"),
+        ("FT.TAGVALS i number", "[ab000yz]"),
+        (&format!("FT.AGGREGATE i * {SUM}"), "[1 [sum 10]]"),
+    ] {
+        assert_eq!(brief(&client.say(request)?), expected, "{request}");
+    }
     Ok(())
 }

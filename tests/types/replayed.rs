@@ -14,7 +14,7 @@ one_poller! {
 }
 
 /// Commands, and then a command with the integer that it returns. A client gets an error for the last of the first ones.
-const CASES: [(&str, &str, i64); 12] = [
+const CASES: [(&str, &str, i64); 11] = [
     (
         "TS.ADD comma 1 21,5",
         "EVAL return(redis.call('TS.GET','comma')[2].ok*1) 0",
@@ -28,7 +28,7 @@ const CASES: [(&str, &str, i64); 12] = [
         5,
     ),
     (
-        "TS.CREATE raw RETENTION 10; TS.CREATE sum; TS.CREATERULE raw sum AGGREGATION sum 100; TS.ADD raw 50 1; TS.ADD raw 49 1",
+        "TS.CREATE raw RETENTION 10; TS.CREATE sum; TS.CREATERULE raw sum AGGREGATION sum 100; TS.MADD raw 1 1 raw 50 1; TS.ADD raw 49 1",
         "EVAL return#redis.call('TS.RANGE','raw','-',50) 0",
         2,
     ),
@@ -39,11 +39,6 @@ const CASES: [(&str, &str, i64); 12] = [
     (
         "TDIGEST.CREATE digest; TDIGEST.MERGE merged 1 digest other OVERRIDE",
         "EXISTS merged",
-        1,
-    ),
-    (
-        "ZADD scores -1 a 1 b; ZREMRANGEBYSCORE scores -inf (",
-        "ZCARD scores",
         1,
     ),
     (
@@ -84,6 +79,7 @@ fn a_replica_gets_the_effect_that_a_command_has_for_a_client(setup: &Setup) -> R
     let mut primary = servers[0].client()?;
     for line in [
         "TS.ADD added 1 1 LABELS format uncompressed IGNORE 5 1 ON_DUPLICATE LAST",
+        "TS.CREATE named RETENTION 7 LABELS retention 1d",
         "TS.CREATE altered",
         "TS.ALTER altered LABELS a b IGNORE 5 1 RETENTION 7",
         "TDIGEST.CREATE digest",

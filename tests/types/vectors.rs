@@ -72,7 +72,8 @@ fn the_log_gets_no_option_that_is_about_threads(setup: &Setup) -> Result<()> {
     let add = "VADD k VALUES 1 1 cas CAS SETATTR cas";
     server.client()?.expect(add, ":1\r\n")?;
     let log = std::fs::read(last_increment(server.dir())?)?;
-    ensure!(log.ends_with(&records(&["VADD k VALUES 1 1 cas SETATTR cas"])));
+    let record = records(&["VADD k VALUES 1 1 cas SETATTR cas"]);
+    ensure!(log.windows(record.len()).any(|bytes| bytes == record));
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 //! A rule links two keys: the source has the rule, and the destination names its source. Nothing tells a series that
 //! the other key is gone, so a link counts only while both ends name each other; see `commands::links`.
 
+use crate::aggregate::Aggregator;
 use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
 use crate::range::Visible;
@@ -158,6 +159,17 @@ impl Series {
             updates.extend(update.map(|update| (rule.destination.clone(), update)));
         }
         Ok(true)
+    }
+
+    /// Whether a change at `time` would make `rule` compute its bucket again without samples that have passed the retention.
+    pub(crate) fn loses_samples(&self, rule: &Rule, time: u64) -> bool {
+        let oldest = self.visible().oldest_time();
+        let is_bucket_cut = rule.aggregation.bucket_of(time).start < oldest && oldest <= time;
+
+        // `put` never frees the last two chunks, so a series with one chunk still has its first sample.
+        let chunks = self.samples.chunks();
+        let is_young = chunks.len() == 1 && chunks[0].first().time >= oldest;
+        is_bucket_cut && !is_young && rule.aggregation.aggregator != Aggregator::Last
     }
 
     /// Stores a sample, regardless of policies and rules. Frees the chunks beyond the retention whenever a new chunk

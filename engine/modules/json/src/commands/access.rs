@@ -9,7 +9,7 @@ use crate::text::{self, Parsed};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::string_edits::LengthLimit;
-use dovetail_command::{CmdError, Ctx, Outcome, SnapshotAuthor};
+use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_resp::{Args, Reply};
 use std::ops::ControlFlow;
@@ -47,15 +47,11 @@ pub(super) fn parse_write_path<'p>(ctx: &Ctx<'_>, arg: &'p [u8]) -> Result<Path<
     Ok(Path::with_rules(utf8(arg)?, rules)?)
 }
 
-/// Whether the running command may be replayed from a Redis older than `version`. Dovetail propagates only commands
-/// that have the same effect either way.
+/// Whether the running command is replayed after a snapshot of a Redis older than `version`. Dovetail may have appended
+/// it there, so it propagates only commands that have the same effect either way.
 pub(super) fn replays_redis_before(ctx: &Ctx<'_>, version: (u64, u64)) -> bool {
-    ctx.replays_records()
-        && match ctx.server.snapshot_author() {
-            SnapshotAuthor::Redis(major, minor) => (major, minor) < version,
-            SnapshotAuthor::Unknown => true,
-            SnapshotAuthor::Other => false,
-        }
+    let is_older = |written_by| written_by < version;
+    ctx.replays_records() && ctx.server.redis_of_snapshot().is_some_and(is_older)
 }
 
 pub(super) fn parse_index(arg: &[u8]) -> Result<i64, CmdError> {

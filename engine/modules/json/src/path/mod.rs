@@ -117,18 +117,18 @@ impl<'p> Path<'p> {
     /// Like [`Self::parse`], for a path that is evaluated by `rules`.
     pub(crate) fn with_rules(text: &'p str, rules: Rules) -> Result<Self, PathError> {
         let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
-        // Only the evaluator of trees knows the rules for negative indexes.
-        let needs_tree = rules.is_replay() && text.contains("[-");
+        let is_disputed = rules != Rules::Read && rules::is_spelling_disputed(text);
+        // Only trees follow the rules for spellings and for negative indexes.
+        let needs_tree = rules.is_replay() && (is_disputed || text.contains("[-"));
         let plain = PlainSteps::of(text.as_bytes(), is_legacy).filter(|_| !needs_tree);
         let (parsed, is_legacy) = match plain {
             Some(steps) => (ParsedPath::Plain(steps), is_legacy),
             None => {
-                let (term, is_legacy) = parse::parse(text)?;
+                let (term, is_legacy) = parse::parse(text, rules)?;
                 (ParsedPath::Tree(Box::new(term)), is_legacy)
             }
         };
 
-        let is_disputed = rules != Rules::Read && rules::is_spelling_disputed(text);
         Ok(Self {
             is_legacy,
             parsed,

@@ -6,7 +6,6 @@
 
 use super::row::{Costs, Next, Row, StageContext};
 use super::sort::Sort;
-use crate::catalog::KEY_STEPS;
 use crate::expression::Value;
 use crate::matching::Hit;
 use dovetail_command::{CmdError, Outcome};
@@ -35,8 +34,6 @@ pub(super) struct Fusion {
     /// `None` on a shard, which passes on the values of its rows unchanged.
     method: Option<Method>,
     metric: Metric,
-    /// Whether the rows are documents of this node.
-    has_documents: bool,
     /// The best rows by [`TEXT`] and by [`VECTOR`].
     windows: [Sort; 2],
     /// The rows that have left the windows, by sequence, each with its combined score so far.
@@ -76,7 +73,6 @@ impl Fusion {
         Self {
             method: Some(method),
             metric,
-            has_documents: true,
             windows: [TEXT, VECTOR].map(|column| least_first(column, sizes[column])),
             joined: BTreeMap::new(),
             ranked: is_ranked.then(|| least_first(SCORE, usize::MAX)),
@@ -85,12 +81,10 @@ impl Fusion {
     }
 
     /// Divides it for a cluster. Returns the stage of a shard; `self` then takes the rows of all shards.
-    pub(super) fn split_off_part(&mut self) -> Self {
-        self.has_documents = false;
+    pub(super) fn split_off_part(&self) -> Self {
         Self {
             method: None,
             metric: self.metric,
-            has_documents: true,
             windows: self.windows.each_ref().map(Sort::empty_copy),
             joined: BTreeMap::new(),
             ranked: None,
@@ -101,20 +95,9 @@ impl Fusion {
     /// Offers a hit to the window of each search that has found it.
     pub(super) fn push(&mut self, row: &Row, context: &mut StageContext<'_>) -> Outcome {
         for (column, window) in self.windows.iter_mut().enumerate() {
-            if row.get(column).is_none() || !window.admits(row) {
-                continue;
+            if row.get(column).is_some() && window.admits(row) {
+                window.push(row, context.costs)?;
             }
-            if self.has_documents && context.view.may_have_expired(context.keyspace) {
-                // An expired key must not take a rank.
-                context.costs.steps += KEY_STEPS;
-                if !context
-                    .view
-                    .is_alive(context.index, context.keyspace, row.doc)
-                {
-                    break;
-                }
-            }
-            window.push(row, context.costs)?;
         }
         Ok(())
     }

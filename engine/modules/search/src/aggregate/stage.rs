@@ -97,7 +97,7 @@ impl Stage {
             Self::Apply(formula, column) => {
                 let value = formula.compute(row, context.costs)?;
                 row.set(*column, value);
-                return Ok(row.get(*column).is_some());
+                return Ok(true);
             }
             Self::Filter(formula) => {
                 let value = formula.compute(row, context.costs)?;

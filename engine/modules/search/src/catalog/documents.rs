@@ -1,5 +1,6 @@
 //! The documents of an index: their numbers, their keys, and what scores need to know of them.
 
+use super::expire_times::ExpireTimes;
 use super::slots::Served;
 use crate::text::Peaks;
 use dovetail_base::map::hasher;
@@ -44,9 +45,12 @@ struct Record {
 /// The table of documents.
 #[derive(Debug)]
 pub(super) struct Documents {
-    /// The documents in the hash slots that this node serves, and those in other slots.
+    /// The documents that queries may find, and those that have expired or are in hash slots of other nodes.
     pub(super) visible: DocSet,
     pub(super) hidden: DocSet,
+    /// The documents that are hidden because their keys have expired.
+    expired: DocSet,
+    expire_times: ExpireTimes,
     /// The old versions of documents, which only queries that began before their change may see.
     pub(super) retired: DocSet,
     served: Served,
@@ -70,6 +74,8 @@ impl Documents {
         Self {
             visible: DocSet::new(),
             hidden: DocSet::new(),
+            expired: DocSet::new(),
+            expire_times: ExpireTimes::default(),
             retired: DocSet::new(),
             served,
             last_sequence: 0,
@@ -140,15 +146,36 @@ impl Documents {
         doc
     }
 
-    /// Hides or shows a document, by the slot of its key.
+    /// Hides or shows a document, by the slot of its key. One that has expired stays hidden.
     pub(super) fn follow_slot(&mut self, doc: DocId, key: &[u8]) {
-        let (from, to) = if self.served.hides(key) {
+        let (from, to) = if self.served.hides(key) || self.expired.contains(doc) {
             (&mut self.visible, &mut self.hidden)
         } else {
             (&mut self.hidden, &mut self.visible)
         };
         from.remove(doc);
         to.insert(doc);
+    }
+
+    /// Notes when a document next changes by expiry. Shows it again if it had expired.
+    pub(super) fn set_expire_time(&mut self, doc: DocId, key: &[u8], time: Option<u64>) {
+        self.expire_times.set(doc, time);
+        if self.expired.remove(doc) {
+            self.follow_slot(doc, key);
+        }
+    }
+
+    /// A document whose key, or a field of it, has expired since it was indexed.
+    pub(super) fn first_due(&self, now_ms: u64) -> Option<DocId> {
+        self.expire_times.first_due(now_ms)
+    }
+
+    /// Hides a document whose key has expired.
+    pub(super) fn hide_expired(&mut self, doc: DocId) {
+        self.expire_times.set(doc, None);
+        self.expired.insert(doc);
+        self.visible.remove(doc);
+        self.hidden.insert(doc);
     }
 
     /// Keeps a hash of `origin`. Returns whether it differs from the one before. Clients cannot make two hashes equal,
@@ -197,6 +224,8 @@ impl Documents {
         self.total_length -= u64::from(self.norms(doc).length);
         self.visible.remove(doc);
         self.hidden.remove(doc);
+        self.expired.remove(doc);
+        self.expire_times.set(doc, None);
         self.retired.insert(doc);
     }
 
@@ -223,7 +252,8 @@ impl Documents {
         let columns = self.records.bytes()
             + self.norms.bytes()
             + self.sequences.bytes()
-            + self.payloads.bytes();
+            + self.payloads.bytes()
+            + self.expire_times.bytes();
         (columns + self.key_bytes, self.numbers.memory())
     }
 
@@ -236,6 +266,7 @@ impl Documents {
             && self.payloads.drain(steps, |_| FREE_STEPS) == Progress::Done
             && self.norms.drain(steps, |_| 1) == Progress::Done
             && self.sequences.drain(steps, |_| 1) == Progress::Done
+            && self.expire_times.drain(steps) == Progress::Done
     }
 }
 

@@ -4,6 +4,7 @@ mod old_versions;
 
 use super::DB;
 use super::documents::{Document, Documents, Norms};
+use super::expire_times::{has_expired, next_of_fields};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::read_ahead::ScanAhead;
 use super::slots::Served;
@@ -115,9 +116,14 @@ impl Index {
         self.is_dropped
     }
 
-    /// Whether it has all its documents. No query may begin before that.
-    pub(crate) fn is_whole(&self) -> bool {
-        !self.has_keys_to_take() && self.unread.is_empty()
+    /// Whether it has all its documents, and shows nothing that has expired. No query may begin before that.
+    pub(crate) fn is_whole(&self, keyspace: &Keyspace) -> bool {
+        !self.has_keys_to_take() && self.unread.is_empty() && self.first_due(keyspace).is_none()
+    }
+
+    /// A document whose key, or a field of it, has expired since it was indexed.
+    fn first_due(&self, keyspace: &Keyspace) -> Option<DocId> {
+        self.documents.first_due(keyspace.peek_db(DB).now_ms())
     }
 
     /// Whether [`Self::scan`] has something to do.
@@ -137,7 +143,8 @@ impl Index {
         &self.documents.visible
     }
 
-    /// The documents in slots that this node does not serve. The indexes of fields have them, but no result may.
+    /// The documents that have expired, or are in slots that this node does not serve. The indexes of fields have them,
+    /// but no result may.
     pub(crate) const fn hidden(&self) -> &DocSet {
         &self.documents.hidden
     }
@@ -424,11 +431,15 @@ impl Index {
         let key_type = self.schema.key_type;
         // Of a hash with cold pages, only the fields of the schema are read.
         let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
+        let now_ms = keyspace.peek_db(DB).now_ms();
+        let of_key = entry.and_then(|entry| entry.expire_time());
         let put = |entry: Entry<'_>| {
             let budget = RowBudget::default();
             let is_put = match Source::of(entry, key_type) {
                 Some(source) if self.passes_filter(key, &source) => {
-                    self.put(key, &source, buffers, sequence, &budget)
+                    let of_fields = next_of_fields(entry, &self.schema, now_ms);
+                    let expire_time = of_key.into_iter().chain(of_fields).min();
+                    self.put(key, &source, expire_time, buffers, sequence, &budget)
                 }
                 _ => Ok(false),
             };
@@ -487,6 +498,7 @@ impl Index {
         &mut self,
         key: &[u8],
         source: &Source<'_>,
+        expire_time: Option<u64>,
         buffers: &mut Buffers,
         sequence: Sequence,
         budget: &RowBudget,
@@ -506,6 +518,7 @@ impl Index {
         let language = buffers.texts.admit(source, &self.schema, budget)?;
         self.put_texts(doc, language, &mut buffers.texts);
         self.put_score_and_payload(doc, source);
+        self.documents.set_expire_time(doc, key, expire_time);
 
         // A write that leaves the indexed values as they are, such as EXPIRE, must not move the
         // document to another page.
@@ -626,7 +639,7 @@ impl Index {
         self.scan.is_some_and(|scan| scan.is_rebuild)
     }
 
-    /// Does a step towards a whole index: it continues the scan, or tries again to read a value.
+    /// Does a step towards a whole index: it continues the scan, follows expiry, or tries again to read a value.
     pub(super) fn build(
         &mut self,
         keyspace: &Keyspace,
@@ -635,12 +648,44 @@ impl Index {
     ) -> Result<(), CmdError> {
         if self.has_keys_to_take() {
             self.work(keyspace, buffers, steps);
+        } else if self.first_due(keyspace).is_some() {
+            self.follow_expiry(keyspace, buffers, steps);
         } else if let Some(key) = self.unread.first().cloned() {
             let store = keyspace.peek_db(DB).store();
             let entry = store.find(keyspace.key(&key).hash, &key);
             self.index_key(keyspace, &key, entry, buffers, Sequence::Keep)?;
         }
         Ok(())
+    }
+
+    /// Hides the documents whose keys have expired, and indexes those again that have lost a field, as far as `steps`
+    /// allow.
+    pub(super) fn follow_expiry(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        mut steps: Steps,
+    ) {
+        let db = keyspace.peek_db(DB);
+        while let Some(doc) = self.first_due(keyspace) {
+            let key = self
+                .document(doc)
+                .map(|document| keyspace.key(document.key));
+            let stored = key.and_then(|key| db.store().find(key.hash, key.bytes));
+
+            buffers.spent = 0;
+            if let Some(entry) = stored.filter(|entry| !has_expired(*entry, db.now_ms())) {
+                let sequence = Sequence::RenewIfChanged;
+                // An error is noted in `unread`.
+                let _is_document =
+                    self.index_key(keyspace, entry.key(), Some(entry), buffers, sequence);
+            } else {
+                self.documents.hide_expired(doc);
+            }
+            if !steps.spend(BUCKET_STEPS + buffers.spent) {
+                return;
+            }
+        }
     }
 
     /// Takes the keys whose writes were [deferred](Self::defer), as far as `steps` allow.

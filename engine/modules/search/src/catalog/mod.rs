@@ -9,6 +9,7 @@
 //! | `slots` | in a cluster: hides the documents of slots that are not served |
 //! | `room` | whether there is memory for building indexes |
 //! | `documents` | the numbers of the documents, and what is known of each |
+//! | `expire_times` | when documents expire, or lose a field |
 //! | `texts` | the texts of one document, on their way into terms |
 //! | `fields` | what an index keeps of one field |
 //! | `claims` | the memory of the rows of queries |
@@ -27,6 +28,7 @@ mod copies;
 mod cursors;
 mod dictionary;
 mod documents;
+mod expire_times;
 mod fields;
 mod index;
 mod names;
@@ -263,6 +265,7 @@ impl Catalog {
         if !module::may_suspend(ctx) {
             // A transaction or a script cannot wait, and must see its own writes.
             let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
+            index.follow_expiry(ctx.keyspace, &mut self.buffers, Steps::ALL);
         }
 
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
@@ -270,7 +273,7 @@ impl Catalog {
         // Leave the remaining work to the background, even after an error.
         enqueue(&mut self.busy, shared, &mut index);
         outcome?;
-        Ok(if index.is_whole() {
+        Ok(if index.is_whole(ctx.keyspace) {
             Progress::Done
         } else {
             Progress::More
@@ -457,7 +460,7 @@ impl ModuleState for Catalog {
 
     fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]) {
         self.buffers.spent = 0;
-        // An expired key stays a document until it is removed: on a replica it may yet lose its TTL.
+        // An expired key stays a document, if a hidden one, until it is removed: on a replica it may yet lose its TTL.
         let store = keyspace.peek_db(DB).store();
         let entry = store.find(keyspace.key(key).hash, key);
         for shared in self.prefixes.borrow().covering(key) {

@@ -195,11 +195,6 @@ impl View {
         self.as_pin().inspect(|pin| pin.close());
     }
 
-    /// False if [`Self::is_alive`] is true for all documents.
-    pub(crate) fn may_have_expired(&self, keyspace: &Keyspace) -> bool {
-        self.as_pin().is_some() || keyspace.peek_db(DB).with_ttl() > 0
-    }
-
     /// Whether the key of a document had not expired.
     pub(crate) fn is_alive(&self, index: &Index, keyspace: &Keyspace, doc: DocId) -> bool {
         match self.as_pin().and_then(|pin| pin.old_key(doc)) {

@@ -43,7 +43,7 @@ pub(super) fn await_index(
     let deadline = resumed::<Deadline>(continuation);
     let index = catalog.borrow().resolve(name);
     // The caller has its own error for an index that does not exist.
-    let Some(index) = index.filter(|index| !index.borrow().is_whole()) else {
+    let Some(index) = index.filter(|index| !index.borrow().is_whole(ctx.keyspace)) else {
         return Ok(());
     };
     common::check_use(ctx, index.borrow().schema())?;

@@ -1,7 +1,7 @@
 //! Parses an expression.
 //!
-//! From loose to tight: `&& ||`, `!`, comparisons, `+ -`, `* / %`, `^`, signs. Operators of one level apply from left to
-//! right: `2^3^2` is 64, and `1||0&&0` is 0.
+//! From loose to tight: `||`, `&&`, `!`, comparisons, `+ -`, `* / %`, `^`, signs. Operators of one level apply from left to
+//! right: `2^3^2` is 64.
 
 use super::functions;
 use super::tree::{Node, Operator};
@@ -20,8 +20,9 @@ const DEPTH_MAX: usize = 64;
 pub(super) const TOKENS_MAX: usize = 8192;
 
 /// The operators by level, the loosest first.
-const LEVELS: [&[(&str, Operator)]; 5] = [
-    &[("&&", Operator::And), ("||", Operator::Or)],
+const LEVELS: [&[(&str, Operator)]; 6] = [
+    &[("||", Operator::Or)],
+    &[("&&", Operator::And)],
     &[
         ("==", Operator::Equal(true)),
         ("!=", Operator::Equal(false)),
@@ -263,8 +264,8 @@ impl<'t> Parser<'t> {
             (Kind::Symbol, name) => {
                 return Err(format!("Unknown symbol '{}'", utf8_lossy(name)));
             }
-            // `!` binds tighter than `&&` and `||` (level 0), but looser than comparisons.
-            (_, b"!") => Node::Not(Box::new(self.level(1)?)),
+            // `!` binds tighter than `&&` and `||` (levels 0 and 1), but looser than comparisons.
+            (_, b"!") => Node::Not(Box::new(self.level(2)?)),
             (_, b"(") => self.in_parentheses()?,
             (_, sign) => {
                 // A unary `-` or `+` becomes a multiplication.

@@ -89,17 +89,24 @@ impl Node {
                 Ok(result)
             }
             Self::Chain(first, rest) => {
-                let mut left = first.compute(scope)?;
+                let mut left = first.compute(scope);
                 for (operator, right) in rest {
-                    left = match operator {
-                        Operator::And if !left.is_true() => Value::truth(false),
-                        Operator::Or if left.is_true() => Value::truth(true),
-                        _ => operator
-                            .apply(&left, &right.compute(scope)?, scope.budget)
-                            .map_err(Failure::Error)?,
+                    left = match (operator, left) {
+                        // A missing operand does not matter if the other one is true.
+                        (Operator::Or, Err(Failure::Missing)) => match right.compute(scope) {
+                            Ok(right) if right.is_true() => Ok(Value::truth(true)),
+                            right => right.and(Err(Failure::Missing)),
+                        },
+                        (_, Err(failure)) => Err(failure),
+                        (Operator::And, Ok(left)) if !left.is_true() => Ok(Value::truth(false)),
+                        (Operator::Or, Ok(left)) if left.is_true() => Ok(Value::truth(true)),
+                        (_, Ok(left)) => right.compute(scope).and_then(|right| {
+                            let result = operator.apply(&left, &right, scope.budget);
+                            result.map_err(Failure::Error)
+                        }),
                     };
                 }
-                Ok(left)
+                left
             }
         }
     }

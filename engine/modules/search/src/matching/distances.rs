@@ -297,8 +297,6 @@ pub(super) struct Rerank {
     best: BinaryHeap<Neighbour>,
     /// How many of the next candidates are prefetched.
     prefetched: usize,
-    /// The number of candidates whose keys or vectors had expired.
-    pub(super) expired: usize,
 }
 
 impl Rerank {
@@ -309,7 +307,6 @@ impl Rerank {
             count,
             best: BinaryHeap::new(),
             prefetched: 0,
-            expired: 0,
         }
     }
 
@@ -351,9 +348,8 @@ impl Rerank {
             self.prefetched -= 1;
 
             let mut cost = 0;
-            match originals.distance(data, doc, &mut cost)? {
-                Some(distance) => self.best.push(Neighbour { doc, distance }),
-                None => self.expired += 1,
+            if let Some(distance) = originals.distance(data, doc, &mut cost)? {
+                self.best.push(Neighbour { doc, distance });
             }
             if self.best.len() > self.count {
                 self.best.pop();

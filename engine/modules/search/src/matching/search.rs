@@ -7,7 +7,7 @@ use super::report;
 use super::scorer::DocumentScorer;
 use super::sets::Finder;
 use super::top::Top;
-use crate::catalog::{Data, Index, LOOKUP, SharedIndex, View};
+use crate::catalog::{Data, Index, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_command::budget::Budget;
 use dovetail_command::{CmdError, Outcome};
@@ -67,8 +67,6 @@ struct Run {
     /// KNN: the documents that pass the filter, and the nearest of them.
     among: DocSet,
     nearest: Vec<(DocId, f64)>,
-    /// KNN: how many more than K it looks for, because keys among the nearest have expired.
-    spare: usize,
 }
 
 /// The stage that a search runs next.
@@ -126,7 +124,6 @@ impl Run {
             plan: Part::nothing(),
             among: DocSet::new(),
             nearest: Vec::new(),
-            spare: 0,
         }
     }
 }
@@ -387,7 +384,7 @@ impl Search {
             },
             Stage::Nearest(from) => match self.nearest(from, index, steps) {
                 Progress::More => return Ok(None),
-                Progress::Done => self.after_nearest(index, keyspace, steps),
+                Progress::Done => self.after_nearest(),
             },
             Stage::Rerank(rerank) => {
                 let distances = &mut self.scorer.distances;
@@ -395,7 +392,7 @@ impl Search {
                 {
                     return Ok(None);
                 }
-                self.deliver_or_repeat(rerank.expired)
+                Stage::Deliver(0)
             }
             Stage::Deliver(next) => match self.deliver(next, index, steps, visit) {
                 Progress::More => return Ok(None),
@@ -529,43 +526,21 @@ impl Search {
             || !self.view.sees_all(index);
         let search = Nearest {
             vector: &knn.vector,
-            count: knn.count.saturating_add(self.run.spare),
+            count: knn.count,
             effort: knn.ef_runtime,
             among: has_filter.then_some(&self.run.among),
         };
         vectors.nearest(search, from, steps, &mut self.run.nearest)
     }
 
-    /// K of KNN.
-    fn knn_count(&self) -> usize {
-        self.query.knn.as_ref().map_or(0, |knn| knn.count)
-    }
-
-    /// Leaves out the documents whose keys have expired and are not removed yet.
-    fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
+    /// Reranks the nearest documents if the index knows only bounds of their distances.
+    fn after_nearest(&mut self) -> Stage {
+        let count = self.query.knn.as_ref().map_or(0, |knn| knn.count);
         if self.scorer.distances.reranks() {
-            return Stage::Rerank(Rerank::of(take(&mut self.run.nearest), self.knn_count()));
+            return Stage::Rerank(Rerank::of(take(&mut self.run.nearest), count));
         }
-        let (nearest, view) = (&mut self.run.nearest, &self.view);
-        let found = nearest.len();
-        if view.may_have_expired(keyspace) {
-            nearest.retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
-            let _has_steps = steps.spend(found as u64 * LOOKUP);
-        }
-        self.deliver_or_repeat(found - self.run.nearest.len())
-    }
-
-    /// Searches again if so many of the nearest had `expired` that others may be missing.
-    fn deliver_or_repeat(&mut self, expired: usize) -> Stage {
-        let wanted = self.knn_count();
-        let run = &mut self.run;
-        if expired <= run.spare {
-            run.nearest.truncate(wanted);
-            return Stage::Deliver(0);
-        }
-        run.spare = 2 * expired;
-        run.nearest.clear();
-        Stage::Nearest(None)
+        self.run.nearest.truncate(count);
+        Stage::Deliver(0)
     }
 
     /// Scores and visits the nearest documents.

@@ -59,7 +59,7 @@ impl Bounds {
 
     /// Lowers the limits to what the running command may add to the filter at `key`.
     pub(super) fn within_budget(self, ctx: &mut Ctx<'_>, key: &Key<'_>) -> Self {
-        let growth = ctx.growth_limit(self.bytes.0);
+        let growth = ctx.allocation_limit(self.bytes.0);
         if growth == self.bytes.0 {
             return self;
         }

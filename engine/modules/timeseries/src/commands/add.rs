@@ -51,9 +51,8 @@ fn parse_sample_time(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64, CmdError> {
 /// Parses the timestamp at argument `at`, and the value after it.
 fn parse_sample(ctx: &Ctx<'_>, args: &Args<'_>, at: usize) -> Result<Sample, CmdError> {
     let value = match parse_value(args.get(at + 1)) {
-        Some((value, [])) => value,
-        // Redis ignores what follows the number, and propagates it.
-        Some((value, _)) if ctx.replays_records() => value,
+        // Redis ignores whatever follows the number, and propagates it.
+        Some((value, rest)) if rest.trim_ascii().is_empty() || ctx.replays_records() => value,
         _ => return Err(error("invalid value")),
     };
     let time = parse_sample_time(ctx, args.get(at))?;
@@ -109,12 +108,14 @@ fn add_sample(
         // A change among the stored samples makes each rule compute its bucket again. Check that
         // this fits the work budget; 0 is the number of samples that the command adds before.
         if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
-            if guards_buckets && loses_samples(series, series.rules.iter(), sample.time) {
-                return Err(INCOMPLETE_BUCKET);
-            }
             let budget = Budget::new(limits);
             budget.add_input(series.input());
             budget.spend(series.change_steps(sample.time, 0))?;
+
+            let loses_samples = |rule: &Rule| series.loses_samples(rule, sample.time);
+            if guards_buckets && series.rules.iter().any(loses_samples) {
+                return Err(INCOMPLETE_BUCKET);
+            }
         }
 
         let policy_matters =
@@ -129,13 +130,11 @@ fn add_sample(
         Ok(Ok((added, false))) => Some(added),
         // IGNORE does not apply to the destination of a rule.
         Ok(Ok((added, true))) => (!Links::of(ctx).is_destination(key.bytes)).then_some(added),
+        // A rule without a destination has nothing to lose.
         Ok(Err(error)) if error == INCOMPLETE_BUCKET => {
             let series = peek_series(ctx.keyspace.peek_db(ctx.db), key)?;
-            if loses_samples(
-                series,
-                Links::of(ctx).rules_of(key.bytes, series),
-                sample.time,
-            ) {
+            let mut rules = Links::of(ctx).rules_of(key.bytes, series);
+            if rules.any(|rule| series.loses_samples(rule, sample.time)) {
                 return Err(error);
             }
             None
@@ -161,17 +160,6 @@ fn add_sample(
         update_destinations(ctx, key, updates);
     }
     Ok(Some(added))
-}
-
-/// Whether a change at `time`, which is within the retention of `series`, makes one of the `rules` compute a bucket again that
-/// begins before the retention. The new value would lack the older samples.
-fn loses_samples<'r>(
-    series: &Series,
-    mut rules: impl Iterator<Item = &'r Rule>,
-    time: u64,
-) -> bool {
-    let oldest = series.visible().oldest_time();
-    time >= oldest && rules.any(|rule| rule.aggregation.bucket_of(time).start < oldest)
 }
 
 /// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two arguments after the

@@ -75,7 +75,7 @@ impl<'a, 'w> Checked<'a, 'w> {
                 Values::Exactly(len) => len.min(later.len()),
                 Values::Timestamps => later.iter().map_while(|arg| parse_time(arg)).count(),
                 Values::Names => count_names(later),
-                Values::Labels => count_labels(later, known)?,
+                Values::Labels => count_labels(later, known, &options)?,
             };
 
             let option;
@@ -111,7 +111,7 @@ impl<'a, 'w> Checked<'a, 'w> {
 }
 
 /// The arguments from the index `from` on, which are the settings of a series and the command's `own` options. In the result for
-/// a client, LABELS comes last, and no keyword that takes a value is among the labels.
+/// a client, LABELS comes last, and the search for a keyword that takes a value does not reach the labels.
 pub(super) fn of_write<'w>(
     ctx: &Ctx<'_>,
     args: &Args<'w>,
@@ -141,14 +141,21 @@ pub(super) fn count_names(argv: Argv<'_>) -> usize {
 
 /// The number of names and values at the beginning of `argv`, which follows LABELS. A keyword in capitals in place of a name ends
 /// them, because redis-py and node-redis send options after the labels.
-fn count_labels(argv: Argv<'_>, known: &[&[Syntax]]) -> Result<usize, CmdError> {
-    let is_option =
-        |word: &[u8]| find(known, word).is_some_and(|(name, _)| name.as_bytes() == word);
+fn count_labels(
+    argv: Argv<'_>,
+    known: &[&[Syntax]],
+    earlier: &[&[&[u8]]],
+) -> Result<usize, CmdError> {
+    // The search for a keyword stops at its first occurrence, so that of an earlier option is an ordinary text.
+    let is_given = |keyword: &str| earlier.iter().any(|option| is(option[0], keyword));
+    let find_new = |word: &[u8]| find(known, word).filter(|(keyword, _)| !is_given(keyword));
+
+    let is_option = |word: &[u8]| find_new(word).is_some_and(|(name, _)| name.as_bytes() == word);
     let end = argv.iter().step_by(2).position(|name| is_option(name));
     let labels = &argv[..end.map_or(argv.len(), |pairs| 2 * pairs)];
 
     // Redis, and a server that replays the command, would take such a text for the option.
-    let is_reserved = |text: &[u8]| matches!(find(known, text), Some((_, Values::Exactly(1..))));
+    let is_reserved = |text: &[u8]| matches!(find_new(text), Some((_, Values::Exactly(1..))));
     if let Some(text) = labels.iter().find(|text| is_reserved(text)) {
         let advice = "' is an option, not a label; put it before LABELS, or rename the label";
         return Err(CmdError::quoting("ERR TSDB: '", text, advice));

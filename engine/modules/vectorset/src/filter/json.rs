@@ -46,7 +46,7 @@ pub(super) fn unescape(mut rest: &[u8]) -> Vec<u8> {
 }
 
 /// The character that one or two sequences `\uXXXX` at the beginning of `text` stand for, and the rest of the text.
-fn escaped_character(text: &[u8]) -> Option<(char, &[u8])> {
+pub(super) fn escaped_character(text: &[u8]) -> Option<(char, &[u8])> {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
         u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()

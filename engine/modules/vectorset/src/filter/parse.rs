@@ -1,7 +1,7 @@
 //! Reads the text of a filter, and puts its operators behind their operands (the shunting-yard algorithm).
 
-use super::Instruction;
 use super::value::{List, Operator, Value};
+use super::{Instruction, json};
 use dovetail_base::number::parse_double;
 
 /// The most tokens and items of lists that an expression may have. It bounds the memory for the instructions.
@@ -215,25 +215,23 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// Reads a text. It may have the escape sequences of JSON, and `\'`.
+    /// Reads a text. A quote after a backslash does not end it.
     fn quoted(&mut self, quote: u8) -> Result<Value<'t>, Invalid<'t>> {
         self.rest = &self.rest[1..];
         let mut is_escaped = false;
         let text = self.take_while(|_, byte| {
-            let is_part = if is_escaped {
-                b"\"'\\/bfnrtu".contains(&byte)
-            } else {
-                byte != quote
-            };
+            let is_part = is_escaped || byte != quote;
             is_escaped = !is_escaped && byte == b'\\';
             is_part
         });
-        self.rest = self.rest.strip_prefix(&[quote]).ok_or(self.error())?;
-        Ok(if text.contains(&b'\\') {
-            Value::Escaped(text)
-        } else {
-            Value::Text(text)
-        })
+        self.rest = self.rest.get(1..).ok_or(self.error())?;
+
+        // Redis keeps all backslashes, which is right for a text such as `C:\temp`, but not for the output of an encoder.
+        let has_character_code = |at| json::escaped_character(&text[at..]).is_some();
+        if text.contains(&quote) || (0..text.len()).any(has_character_code) {
+            return Ok(Value::Escaped(text));
+        }
+        Ok(Value::Text(text))
     }
 
     /// Reads the rest of a list after its opening bracket.

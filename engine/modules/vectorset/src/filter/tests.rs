@@ -68,12 +68,15 @@ fn texts_that_are_no_numbers_are_ordered_by_their_bytes() {
 }
 
 #[test]
-fn a_text_has_the_escape_sequences_of_json() {
+fn a_text_with_an_escaped_quote_or_a_character_code_has_the_escape_sequences_of_json() {
     assert_all(
         true,
-        r#".q=="a\"\\\n"; .q in ["a\"\\\n"]; '\n' in .q; 'a\'b'=="a'b"; '\u0061bc'==.s"#,
+        r#".q=="a\"\\\n"; .q in ["a\"\\\n"]; 'a\'b'=="a'b"; '\u0061bc'==.s"#,
     );
-    assert!(Expression::parse(br"'C:\dir'").is_err());
+    assert!(matches(
+        r".path=='C:\users\temp'",
+        r#"{"path":"C:\\users\\temp"}"#
+    ));
 }
 
 #[test]

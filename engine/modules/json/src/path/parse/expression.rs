@@ -297,7 +297,7 @@ impl Parser<'_> {
         let problem = "expected a query, a literal or a function";
         let unexpected = self.scanner.error(problem);
         match next {
-            Some(b'\'' | b'"') => self.scanner.string().map(Value::String),
+            Some(b'\'' | b'"') => self.string().map(Value::String),
             Some(b'-' | b'0'..=b'9') => self.scanner.number().map(Value::Number),
             Some(b'[') => self.nested(Self::array),
             Some(b'{') => self.nested(Self::object),

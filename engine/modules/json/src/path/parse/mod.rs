@@ -5,9 +5,9 @@ mod scanner;
 
 use scanner::Scanner;
 
-use super::PathError;
 use super::step::Index;
 use super::syntax::{Query, Segment, Selector, Slice, Source, Term};
+use super::{PathError, Rules};
 
 /// The longest path that gets a syntax tree, in bytes. A tree is up to 100 times larger than its text.
 const MAX_LENGTH: usize = 256 * 1024;
@@ -26,23 +26,26 @@ pub(super) fn starts_as_jsonpath(text: &[u8]) -> bool {
 }
 
 /// Parses a whole path. Returns its tree, and true if it is a query in the legacy dialect.
-pub(super) fn parse(text: &str) -> Result<(Term, bool), PathError> {
+pub(super) fn parse(text: &str, rules: Rules) -> Result<(Term, bool), PathError> {
     if text.len() > MAX_LENGTH {
         return Err(PathError::Limit("is longer than 256 KB"));
     }
+    if rules == Rules::ReplayOfModule && text.starts_with("$ ") {
+        return Ok((Parser::new(text, true, rules).whole_path()?, true));
+    }
     if starts_as_jsonpath(text.as_bytes()) {
-        return Ok((Parser::new(text, false).whole_path()?, false));
+        return Ok((Parser::new(text, false, rules).whole_path()?, false));
     }
 
     // The text may still be an expression that contains a JSONPath, such as `length($.a)`.
-    let mut parser = Parser::new(text, false);
+    let mut parser = Parser::new(text, false, rules);
     match parser.whole_path() {
         Ok(term) if parser.has_seen_root && term.as_query().is_none() => Ok((term, false)),
         Err(limit @ PathError::Limit(_)) => Err(limit),
         // No legacy path has a parenthesis before its first bracket, except in a method call.
         Err(error) if text.bytes().find(|byte| b"(.[".contains(byte)) == Some(b'(') => Err(error),
         _ => {
-            let term = Parser::new(text, true).whole_path()?;
+            let term = Parser::new(text, true, rules).whole_path()?;
             let is_legacy = term.as_query().is_some();
             Ok((term, is_legacy))
         }
@@ -57,6 +60,7 @@ fn starts_with_call(text: &[u8]) -> bool {
 struct Parser<'p> {
     scanner: Scanner<'p>,
     is_legacy: bool,
+    rules: Rules,
     nesting: usize,
     /// True inside a filter, where `@` is allowed.
     is_in_filter: bool,
@@ -65,10 +69,11 @@ struct Parser<'p> {
 }
 
 impl<'p> Parser<'p> {
-    fn new(text: &'p str, is_legacy: bool) -> Self {
+    fn new(text: &'p str, is_legacy: bool, rules: Rules) -> Self {
         Self {
             scanner: Scanner::new(text),
             is_legacy,
+            rules,
             nesting: 0,
             is_in_filter: false,
             has_seen_root: false,
@@ -188,10 +193,32 @@ impl<'p> Parser<'p> {
         }
     }
 
+    /// Reads a string in quotes. The module drops the spaces at its start.
+    fn string(&mut self) -> Result<Vec<u8>, PathError> {
+        let mut string = self.scanner.string()?;
+        if self.rules == Rules::ReplayOfModule {
+            let spaces = string.iter().take_while(|byte| **byte == b' ').count();
+            string.drain(..spaces);
+        }
+        Ok(string)
+    }
+
+    /// Reads a name in quotes. The module keeps its escapes as they are written.
+    fn quoted_name(&mut self) -> Result<Vec<u8>, PathError> {
+        let (written, start) = (self.scanner.rest(), self.scanner.position);
+        let name = self.scanner.string()?;
+        if self.rules != Rules::ReplayOfModule {
+            return Ok(name);
+        }
+        let inside = &written[1..self.scanner.position - start - 1];
+        let after_spaces = inside.iter().skip_while(|byte| **byte == b' ');
+        Ok(after_spaces.copied().collect())
+    }
+
     /// Reads one selector inside brackets: a name, `*`, a filter, a slice or an index.
     fn selector(&mut self) -> Result<Selector, PathError> {
         if matches!(self.scanner.peek(), Some(b'\'' | b'"')) {
-            return Ok(Selector::Name(self.scanner.string()?));
+            return Ok(Selector::Name(self.quoted_name()?));
         }
         if self.scanner.accept("*") {
             return Ok(Selector::Wildcard);

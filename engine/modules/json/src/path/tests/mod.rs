@@ -242,8 +242,10 @@ fn an_invalid_pattern_is_an_error() {
 /// The matches are those of version 2.8 of the module.
 #[test]
 fn a_replayed_write_of_redis_selects_what_its_module_has_and_a_difference_is_noticed() {
-    let document =
-        json("{'n': 5, 'b': [true, false], 's': ['a'], 'i': [{'x': 1, 'y': 1}, {'x': 1}, {}]}");
+    let document = json(
+        r"{'n': 5, 'b': [true, false], 's': ['a'], 'i': [{'x': 1, 'y': 1}, {'x': 1}, {}],
+        'a\\b': 1, 'a\\\\b': 2, '$': {'n': 3}}",
+    );
     let select = |path, rules| {
         let path = Path::with_rules(path, rules).unwrap();
         let mut values = Vec::new();
@@ -263,6 +265,10 @@ fn a_replayed_write_of_redis_selects_what_its_module_has_and_a_difference_is_not
         ("$.n[?(@>0)]", "[5]", true),
         ("$.b[?(@>false)]", "[true]", true),
         ("$.b[-9,1]", "[true, false]", true),
+        ("$[' n']", "[5]", true),
+        ("$.s[?(@==' a')]", "['a']", true),
+        (r"$['a\\b']", "[2]", true),
+        ("$ .n", "[3]", true),
         ("$.i[?(@.x==1)].y", "[1]", false),
         ("$.b[?(@==true)]", "[true]", false),
         ("$.b[-1]", "[false]", false),
