@@ -45,6 +45,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The suite `guides` builds the previous release from the history.
+          fetch-depth: 0
       - run: apt-get update && apt-get install --yes btrfs-progs e2fsprogs iproute2 npm procps python3-pip python3-venv valgrind xfsprogs
       - run: rustup toolchain install
       - name: Install a nightly compiler, for AddressSanitizer and Miri
@@ -56,10 +58,10 @@ jobs:
         run: |
           mkdir /sys/fs/cgroup/job
           while read -r pid; do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || true; done </sys/fs/cgroup/cgroup.procs
-          echo +memory >/sys/fs/cgroup/cgroup.subtree_control
+          echo +memory +io >/sys/fs/cgroup/cgroup.subtree_control
       # A container does not see the loop devices that the kernel adds after its start.
       - name: Create the files of more loop devices
-        if: matrix.suite == 'power-cut'
+        if: matrix.suite == 'power-cut' || matrix.suite == 'small-machine'
         run: for n in $(seq 0 31); do [ -e "/dev/loop$n" ] || mknod "/dev/loop$n" b 7 "$n"; done
       - run: cargo x test --long --only "$SUITE"
         env:

@@ -21,6 +21,9 @@ pub(crate) const PRIMARY: usize = 0;
 /// The position of the replica that gets a full resync.
 pub(crate) const RECEIVER: usize = 1;
 
+/// The `maxmemory` of a cache, in percent of its machine. It is what `maxmemory auto` chooses.
+const CACHE_PERCENT: u64 = 60;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many lines of the subject's log a failure shows.
 const LOG_LINES: usize = 10;
@@ -31,7 +34,8 @@ pub(crate) struct Group<'a> {
     pub(crate) subject: usize,
     /// The way from the replicas to the primary, if it is to be slow.
     pub(crate) link: Option<Proxy>,
-    machine: &'a Machine,
+    /// The subject's machine.
+    pub(crate) machine: &'a Machine,
     patience: Duration,
 }
 
@@ -79,7 +83,7 @@ impl<'a> Group<'a> {
 
         let mut nodes = Vec::new();
         for (position, (machine, port)) in machines.iter().zip(ports).enumerate() {
-            let launch = configure(&machine.install(program)?, cell, &machine.dir());
+            let launch = configure(&machine.install(program)?, cell, machine);
             let launch = join(launch, cell, position, &public_ports);
             let server = launch.spawn(port.number())?;
             nodes.push(Node {
@@ -213,9 +217,9 @@ impl<'a> Group<'a> {
 }
 
 /// The settings of each server. Those that the cell does not need keep their defaults, except that nothing starts by itself.
-fn configure(program: &Path, cell: Cell, dir: &Path) -> Launch {
+fn configure(program: &Path, cell: Cell, machine: &Machine) -> Launch {
     let mut launch = Launch::new(program)
-        .option("dir", &dir.to_string_lossy())
+        .option("dir", &machine.dir().to_string_lossy())
         .option("repl-diskless-sync-delay", "0")
         .option("repl-backlog-size", &BACKLOG_BYTES.to_string())
         .option("auto-aof-rewrite-percentage", "0");
@@ -233,6 +237,12 @@ fn configure(program: &Path, cell: Cell, dir: &Path) -> Launch {
     }
     if cell.disk == Disk::ReadOnly {
         launch = launch.option("repl-diskless-load", "flushdb");
+    }
+    if cell.is_cache() {
+        let maxmemory = machine.memory * CACHE_PERCENT / 100;
+        launch = launch
+            .option("maxmemory", &maxmemory.to_string())
+            .option("maxmemory-policy", "allkeys-lru");
     }
     launch
 }
@@ -268,12 +278,15 @@ pub(crate) fn run(client: &mut Client, line: &str) -> Result<Value> {
 }
 
 /// Sends `count` encoded requests, which must all succeed.
-pub(crate) fn run_all(client: &mut Client, requests: &[u8], count: usize) -> Result<()> {
+pub(crate) fn run_all(client: &mut Client, requests: &[u8], count: usize) -> Result<Vec<Value>> {
     client.send_raw(requests)?;
-    for reply in client.read_many(count)? {
-        ensure!(!reply.is_error(), "a write fails: {reply}");
+    let replies = client.read_many(count)?;
+    for reply in &replies {
+        // `EXEC` and `TS.MADD` have their errors in an array.
+        let has_failed = reply.is_error() || reply.elements().iter().any(Value::is_error);
+        ensure!(!has_failed, "a request fails: {reply}");
     }
-    Ok(())
+    Ok(replies)
 }
 
 impl Info {

@@ -1,7 +1,7 @@
 //! The two rules of `docs/operations/sizing.md` for the memory and the disk space that a server needs beyond its data.
 
 use crate::MB;
-use crate::cell::{Cell, Link, Operation, Writes};
+use crate::cell::{Cell, Writes};
 
 /// To save, rewrite, sync and restart, a server needs this much more memory than at rest.
 const SPARE_MEMORY_PERCENT: u64 = 25;
@@ -20,9 +20,9 @@ pub(crate) fn memory(at_rest: u64) -> u64 {
 
 /// Whether the guide promises that [`memory`] is enough for this cell.
 pub(crate) fn promises_memory(cell: Cell) -> bool {
-    !matches!(cell.operation, Operation::Fill | Operation::Refill)
+    cell.persists()
         && cell.writes == Writes::Light
-        && cell.link == Link::Fast
+        && !cell.mostly_waits()
         && cell.has_usable_disk()
 }
 

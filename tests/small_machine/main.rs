@@ -6,14 +6,15 @@
 //! cargo x test --only small-machine                                     # the few cells that CI runs
 //! ```
 //!
-//! A [`cell`] combines a [`shape`] of data with an operation and its conditions, and the [`plan`] covers every pair of
-//! choices. A [`trial`] runs a cell with one program, on a [`group`] of servers of which one has a small [`machine`]. The
-//! [`comparison`] finds the smallest machine on which Redis finishes, and gives Dovetail the same one. It also checks the
-//! rules of the sizing [`guide`].
+//! A [`cell`] combines a [`shape`] of one of the [`types`] with an operation, its [`clients`] and its conditions, and the
+//! [`plan`] generates the cells. A [`trial`] runs a cell with one program, on a [`group`] of servers of which one has a small
+//! [`machine`]. The [`comparison`] finds the smallest machine on which Redis finishes, and gives Dovetail the same one. It also
+//! checks the rules of the sizing [`guide`].
 
 #![forbid(unsafe_code)]
 
 mod cell;
+mod clients;
 mod comparison;
 mod group;
 mod guide;
@@ -21,84 +22,93 @@ mod machine;
 mod plan;
 mod shape;
 mod trial;
+mod types;
 
 use std::env;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
-use std::sync::Mutex;
+use std::panic::{self, AssertUnwindSafe};
+use std::path::Path;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::oracle::launch_redis88;
 use dovetail_tests::setup::{ShortError, release_subject, subject};
 
 use cell::Cell;
-use comparison::{Comparison, Margin, Verdict};
+use comparison::{Comparison, Margin, Report, Verdict};
 
 const MB: u64 = 1 << 20;
 
-/// A cell keeps about one core busy.
-const CELLS_AT_ONCE: usize = 2;
-const PANICKED: &str = "a cell has panicked";
+/// The limit for the sum of the [`load`] of the cells that run at once.
+const LOAD_MAX: usize = 5;
 
 /// The cells of every CI run: one for each way in which a protection could cause an outage.
 const SHORT_PLAN: &str = "\
-    list save light-writes fast-link no-members roomy-disk,\
-    pages follow light-writes fast-link no-members read-only-disk,\
-    pages primary-crash light-writes fast-link no-members small-disk,\
-    pages serve steady-writes slow-link no-members tmpfs,\
-    stream follow light-writes fast-link no-members roomy-disk";
+    list save,\
+    string 160-values follow read-only-disk,\
+    string 160-values primary-crash small-disk,\
+    string 160-values serve steady-writes slow-link tmpfs,\
+    stream follow";
 /// CI runs other suites meanwhile, perhaps on a very slow machine.
 const SHORT_PLAN_PATIENCE: Duration = Duration::from_secs(300);
 
 #[test]
 fn dovetail_finishes_wherever_redis_does() -> Result<(), ShortError> {
     let cells = plan::select(&env::var("DOVETAIL_CELLS").unwrap_or_default())?;
-    Ok(run(&cells, release_subject()?, Margin::Tight, TIMEOUT)?)
+    Ok(run(&cells, &release_subject()?, Margin::Tight, TIMEOUT)?)
 }
 
 #[test]
 #[ignore = "needs the optimized build"]
 fn a_few_cells_finish_as_on_redis() -> Result<(), ShortError> {
-    let cells = plan::select(SHORT_PLAN)?;
-    Ok(run(&cells, subject()?, Margin::Wide, SHORT_PLAN_PATIENCE)?)
+    let cells = plan::named(&env::var("DOVETAIL_CELLS").unwrap_or(SHORT_PLAN.to_owned()))?;
+    Ok(run(&cells, &subject()?, Margin::Wide, SHORT_PLAN_PATIENCE)?)
 }
 
 /// Runs the cells, and prints each one as it ends. No step may take longer than `patience`.
-fn run(cells: &[Cell], dovetail: PathBuf, margin: Margin, patience: Duration) -> Result<()> {
-    let programs = comparison::Programs {
-        dovetail,
-        redis: launch_redis88()?.program().to_owned(),
-    };
-    let tally = Mutex::new(Tally::of(cells.len()));
+fn run(cells: &[Cell], dovetail: &Path, margin: Margin, patience: Duration) -> Result<()> {
+    let mut tally = Tally::of(cells.len());
+    let (sender, reports) = mpsc::channel::<Report>();
 
-    for cells in cells.chunk_by(|one, next| one.shape == next.shape) {
-        let shape = cells[0].shape;
-        let comparison = Comparison::prepare(&programs, shape, margin, patience)
-            .with_context(|| format!("measuring {shape:?} at rest"))?;
+    thread::scope(|scope| -> Result<()> {
+        let mut running = 0;
+        for cells in cells.chunk_by(|one, next| one.shape == next.shape) {
+            let comparison = Arc::new(Comparison::prepare(dovetail, cells[0], margin, patience));
 
-        let waiting = Mutex::new(cells.iter());
-        let next = || waiting.lock().expect(PANICKED).next();
-        let work = || -> Result<()> {
-            while let Some(cell) = next() {
-                let (figures, verdict) = comparison.run(*cell);
-                tally
-                    .lock()
-                    .expect(PANICKED)
-                    .add(*cell, &figures, verdict)?;
+            for cell in cells.iter().copied() {
+                while running + load(cell) > LOAD_MAX {
+                    let report = reports.recv()?;
+                    running -= load(report.cell);
+                    tally.add(report)?;
+                }
+
+                running += load(cell);
+                let (comparison, sender) = (Arc::clone(&comparison), sender.clone());
+                scope.spawn(move || sender.send(report_on(cell, &comparison)).is_ok());
             }
-            Ok(())
-        };
-        thread::scope(|scope| {
-            let workers = [(); CELLS_AT_ONCE].map(|()| scope.spawn(work));
-            let mut workers = workers.into_iter();
-            workers.try_for_each(|worker| worker.join().expect(PANICKED))
-        })?;
-    }
+        }
 
-    tally.into_inner()?.conclude()
+        drop(sender);
+        reports.iter().try_for_each(|report| tally.add(report))
+    })?;
+    tally.conclude()
+}
+
+/// How much of the machine a cell takes, in halves of a core.
+fn load(cell: Cell) -> usize {
+    if cell.mostly_waits() { 1 } else { 2 }
+}
+
+/// Runs a cell. There is a report in any case, because [`run`] waits for it.
+fn report_on(cell: Cell, comparison: &Result<Comparison<'_>>) -> Report {
+    let failed = |error| Report::of(cell, Verdict::Failed(error));
+    match comparison {
+        Ok(comparison) => panic::catch_unwind(AssertUnwindSafe(|| comparison.run(cell)))
+            .unwrap_or_else(|_| failed(anyhow!("the suite has panicked"))),
+        Err(error) => failed(anyhow!("measuring the shape at rest: {error:#}")),
+    }
 }
 
 /// The result of the cells so far.
@@ -107,6 +117,7 @@ struct Tally {
     planned: usize,
     ended: usize,
     failed: Vec<Cell>,
+    extra_wait: Duration,
 }
 
 impl Tally {
@@ -116,16 +127,19 @@ impl Tally {
             planned,
             ended: 0,
             failed: Vec::new(),
+            extra_wait: Duration::ZERO,
         }
     }
 
-    fn add(&mut self, cell: Cell, figures: &str, verdict: Verdict) -> Result<()> {
+    fn add(&mut self, result: Report) -> Result<()> {
+        let (cell, figures) = (result.cell, result.figures.join(", "));
+        self.extra_wait = self.extra_wait.max(result.extra_wait);
         self.ended += 1;
         let (nth, seconds) = (self.ended, self.start.elapsed().as_secs());
         let planned = self.planned;
         report(&format!("[{nth}/{planned}, {seconds} s] {cell}: {figures}"))?;
 
-        match verdict {
+        match result.verdict {
             Verdict::Passed => Ok(()),
             Verdict::Excepted(reason) => report(&format!("  a listed exception: {reason}")),
             Verdict::Failed(error) => {
@@ -140,6 +154,12 @@ impl Tally {
         let failed = self.failed.len();
         let passed = self.ended - failed;
         report(&format!("{passed} cells passed, {failed} failed"))?;
+        if !self.extra_wait.is_zero() {
+            let wait = self.extra_wait.as_secs_f64();
+            report(&format!(
+                "a write has waited at most {wait:.2} s longer than on Redis"
+            ))?;
+        }
 
         let commands = Vec::from_iter(self.failed.into_iter().map(command_for)).join("\n");
         ensure!(

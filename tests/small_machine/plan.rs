@@ -1,92 +1,146 @@
-//! The cells of a run: each shape with each operation, and then few enough to cover every other pair of choices.
+//! The cells of a run. A fixed seed chooses the shapes, and then few enough cells to cover the combinations that matter.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
 
-use crate::cell::{Cell, tables};
+use crate::cell::{Cell, DISK, OPERATION, SHAPE_TABLES, TABLES, TYPE, VALUES, WRITES};
 
-/// The cells with these names are all in the plan.
-const COMPLETE: [&str; 3] = [
-    // A hard condition makes Redis need a larger machine, which could hide a fault of the operation itself.
-    "light-writes fast-link no-members roomy-disk",
-    // A primary chooses the way of a snapshot by its writers, its receiver and its disk together, so pairs are not enough.
-    "pages serve steady-writes slow-link no-members",
-    "list serve steady-writes slow-link no-members",
+const SEED: u64 = 1;
+
+/// Among the cells with these names, the plan has every combination of the choices in these tables.
+///
+/// A hard condition makes Redis need a larger machine, which could hide a fault. So the rows leave out those that they do not
+/// ask for.
+const COMPLETE: [(&str, &[usize]); 5] = [
+    // A snapshot treats a write by the size of the values, and by what it knows of the keys in advance.
+    ("save no-members roomy-disk", &[VALUES, WRITES]),
+    ("save light-writes no-members", &[VALUES, DISK]),
+    // A primary chooses the way of a snapshot by its writers, its receiver and its disk together.
+    ("string serve steady-writes slow-link no-members", &[DISK]),
+    ("1-value load roomy-disk", &[TYPE]),
+    ("fast-link no-members roomy-disk", &[TYPE, OPERATION]),
 ];
+
+/// The cells that have shown a fault. They are in the plan whatever the seed is.
+const REGRESSIONS: &str = "\
+    list 2-values save throttled-disk,\
+    list 48-mb-among-keys save pausing-disk,\
+    list 160-values save transactions,\
+    list 2-values save undeclared-keys,\
+    hash 2-values save expiry,\
+    time-series 160-values save madd,\
+    vector-set load,\
+    bloom fill,\
+    list dump,\
+    list sort,\
+    string 16000-values bulk-loaders,\
+    string 16000-values stalled-readers,\
+    list serve steady-writes slow-link,\
+    list serve steady-writes slow-link small-disk,\
+    list serve steady-writes slow-link read-only-disk,\
+    list serve steady-writes slow-link tmpfs";
 
 type Pair = [&'static str; 2];
 
-static ALL: LazyLock<Vec<Cell>> = LazyLock::new(Cell::all);
 static PLAN: LazyLock<Vec<Cell>> = LazyLock::new(plan);
 
-fn pairs(cell: Cell) -> Vec<Pair> {
-    let mut pairs = Vec::new();
-    for (nth, one) in cell.names.iter().enumerate() {
-        pairs.extend(cell.names[nth + 1..].iter().map(|other| [*one, *other]));
-    }
-    pairs
+fn pairs(cell: &Cell) -> impl Iterator<Item = Pair> {
+    let names = cell.names;
+    (0..TABLES).flat_map(move |one| (0..one).map(move |other| [names[one], names[other]]))
 }
 
-/// Begins with the [`COMPLETE`] cells, and adds the cell with the most missing pairs until none is missing.
+/// All cells of some shapes, in a random order. Each type has a shape for each number of values.
+fn candidates() -> Vec<Cell> {
+    let mut rng = SmallRng::seed_from_u64(SEED);
+    let mut shapes = Cell::first().variations(0..SHAPE_TABLES);
+    shapes.shuffle(&mut rng);
+    let mut seen = BTreeSet::new();
+    shapes.retain(|cell| seen.insert([cell.names[TYPE], cell.names[VALUES]]));
+
+    let cells = shapes
+        .iter()
+        .flat_map(|shape| shape.variations(SHAPE_TABLES..TABLES));
+    let mut cells = Vec::from_iter(cells);
+    cells.shuffle(&mut rng);
+    cells
+}
+
 fn plan() -> Vec<Cell> {
-    let is_complete = |cell: &Cell| COMPLETE.iter().any(|names| cell.matches(names));
-    let mut plan = Vec::from_iter(ALL.iter().copied().filter(is_complete));
-    let mut covered = BTreeSet::from_iter(plan.iter().copied().flat_map(pairs));
-    let mut candidates = Vec::from_iter(ALL.iter().map(|cell| (*cell, pairs(*cell))));
+    let mut candidates = candidates();
+    let mut plan = Vec::new();
 
-    loop {
-        candidates.retain_mut(|(_, missing)| {
-            missing.retain(|pair| !covered.contains(pair));
-            !missing.is_empty()
-        });
-        // Of equal cells, the first has the mildest conditions, and `max_by_key` takes the last.
-        let mildest_last = candidates.iter().rev();
-        let Some((cell, missing)) = mildest_last.max_by_key(|(_, missing)| missing.len()) else {
-            return plan;
-        };
-        covered.extend(missing);
-        plan.push(*cell);
+    for (names, tables) in COMPLETE {
+        let combination = |cell: &Cell| Vec::from_iter(tables.iter().map(|nth| cell.names[*nth]));
+        let matches = |cell: &&Cell| cell.matches(names);
+        let mut covered = BTreeSet::from_iter(plan.iter().filter(matches).map(combination));
+        let matching = candidates.iter().filter(matches);
+        plan.extend(matching.filter(|cell| covered.insert(combination(cell))));
     }
+
+    // Every pair of choices occurs. The cells that add most pairs come first.
+    let mut covered = BTreeSet::from_iter(plan.iter().flat_map(pairs));
+    for enough in (1..=8).rev() {
+        candidates.retain(|cell| {
+            let missing = pairs(cell).filter(|pair| !covered.contains(pair)).count();
+            if missing >= enough {
+                covered.extend(pairs(cell));
+                plan.push(*cell);
+            }
+            missing > 0
+        });
+    }
+
+    let regressions = named(REGRESSIONS).expect("these cells make sense");
+    plan.retain(|cell| !regressions.contains(cell));
+    plan.extend(regressions);
+    plan
 }
 
-/// The cells for any of the `selections`, which commas separate, in the order of the tables.
+/// One cell for each of the `selections`, which commas separate. See [`Cell::named`].
+pub(crate) fn named(selections: &str) -> Result<Vec<Cell>> {
+    selections.split(',').map(Cell::named).collect()
+}
+
+/// The cells for any of the `selections`, with those of one shape side by side.
 ///
-/// A selection stands for the cells of the plan that have all its names. If there is none, it stands for the first such cell
-/// outside the plan.
+/// A selection stands for the cells of the plan that have all its names. If there is none, it names a cell outside the plan.
 pub(crate) fn select(selections: &str) -> Result<Vec<Cell>> {
     let mut chosen = Vec::new();
     for selection in selections.split(',') {
-        let matches = |cell: &&Cell| cell.matches(selection);
-        let first = ALL.iter().find(matches).with_context(|| {
-            let tables = tables();
-            format!("no cell has all of {selection:?}; a cell has one name from each of {tables:?}")
-        })?;
+        // The plan takes seconds to make, and a full name does not need it.
+        let is_partial = selection.split_whitespace().count() < TABLES;
+        let plan = if is_partial { PLAN.as_slice() } else { &[] };
 
-        let planned = Vec::from_iter(PLAN.iter().filter(matches));
+        let planned = Vec::from_iter(plan.iter().filter(|cell| cell.matches(selection)));
         if planned.is_empty() {
-            chosen.push(first);
+            chosen.push(Cell::named(selection)?);
         }
         chosen.extend(planned);
     }
 
-    let in_order = ALL.iter().filter(|cell| chosen.contains(cell));
-    Ok(in_order.copied().collect())
+    chosen.sort_by_key(|cell| cell.names);
+    chosen.dedup();
+    Ok(chosen)
 }
 
 #[test]
-fn the_plan_has_every_pair() {
-    let pairs_of = |cells: &[Cell]| BTreeSet::from_iter(cells.iter().copied().flat_map(pairs));
-    assert_eq!(pairs_of(&select("").unwrap()), pairs_of(&ALL));
+fn the_plan_has_every_pair_in_at_least_200_cells() {
+    let planned = BTreeSet::from_iter(PLAN.iter().flat_map(pairs));
+    let possible = BTreeSet::from_iter(candidates().iter().flat_map(pairs));
+    assert!(planned.is_superset(&possible));
+    assert!(PLAN.len() >= 200, "there are {} cells", PLAN.len());
 }
 
 #[test]
 fn a_cell_can_be_repeated_by_its_name() {
-    let last = *PLAN.last().unwrap();
-    assert_eq!(select(&last.to_string()).unwrap(), [last]);
-
-    let outside = *ALL.iter().find(|cell| !PLAN.contains(cell)).unwrap();
-    assert_eq!(select(&outside.to_string()).unwrap(), [outside]);
+    for cell in PLAN.iter() {
+        assert_eq!(select(&cell.to_string()).unwrap(), [*cell]);
+    }
     assert!(select("save rewrite").is_err());
+    assert!(select("list madd").is_err());
 }

@@ -1,206 +1,270 @@
-//! The shapes of data: many keys, large values, and one huge value of each type that both servers have.
+//! A shape of data: so many values of one type, with elements of one size. It makes the requests that fill and check them.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use anyhow::{Result, ensure};
-use dovetail_tests::value::request;
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::value::{request, write_request};
 use dovetail_tests::{Client, Value};
 use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// The filling is a series of pipelines. Together, they have enough data for the quarter in the guide's rule to count.
-const BATCHES: usize = 160;
+use crate::group::{run, run_all};
+use crate::types::{Element, SmallWrite, Type};
+
+pub(crate) const TYPICAL_BYTES: usize = 800;
+pub(crate) const HUGE_BYTES: usize = 800_000;
+const VECTOR_BYTES: usize = 768 * size_of::<f32>();
+/// The size of a compressed sample of a time series.
+const SAMPLE_BYTES: usize = 8;
+
+/// A filling adds no more elements than this, so that it takes about a second.
+const ELEMENTS_MAX: usize = 240_000;
+/// The limits of one pipeline.
 const BATCH_BYTES: usize = 800_000;
+const BATCH_REQUESTS: usize = 2000;
 
 /// How many elements are read back.
 const SAMPLES: usize = 16;
 /// A prime, whose multiples spread over any range.
 const STRIDE: usize = 7919;
+/// Texts and vectors are windows into random data, and begin at so many different places.
+const VARIANTS: usize = 1 << 20;
+
+pub(crate) type Words = Vec<Cow<'static, [u8]>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
-    /// Many small strings.
-    Keys,
-    /// Strings of 800 KB.
-    Pages,
-    /// One string, which has its full length from the first write on.
-    Bitmap,
-    /// One string, which becomes longer with each write.
-    GrowingString,
-    List,
-    Hash,
-    Set,
-    SortedSet,
-    Stream,
-    Array,
-    VectorSet,
+pub(crate) struct Shape {
+    pub(crate) of: Type,
+    pub(crate) values: usize,
+    /// The size of an element, if the type has texts.
+    pub(crate) text_bytes: usize,
+    pub(crate) amount: Amount,
 }
 
-pub(crate) const SHAPES: [(&str, Shape); 11] = [
-    ("keys", Shape::Keys),
-    ("pages", Shape::Pages),
-    ("bitmap", Shape::Bitmap),
-    ("growing-string", Shape::GrowingString),
-    ("list", Shape::List),
-    ("hash", Shape::Hash),
-    ("set", Shape::Set),
-    ("zset", Shape::SortedSet),
-    ("stream", Shape::Stream),
-    ("array", Shape::Array),
-    ("vector-set", Shape::VectorSet),
-];
-
-/// What a server shows of its data. The small writes do not change it, unless one is lost or applied twice.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Fingerprint {
-    pub(crate) len: i64,
-    pub(crate) samples: Vec<Value>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Amount {
+    /// The size of all values together, unless that needs too many elements.
+    pub(crate) bytes: usize,
+    /// The number of small strings beside them.
+    pub(crate) other_keys: usize,
 }
 
-/// The requests that fill a server. They are encoded once, because this program is not optimized.
-pub(crate) struct Filling {
-    pub(crate) batches: Vec<Vec<u8>>,
-    pub(crate) requests_per_batch: usize,
+/// Encoded requests that are sent at once.
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) requests: usize,
+}
+
+/// An element, and its size.
+#[derive(Clone, Copy)]
+struct Place {
+    value: usize,
+    position: usize,
+    bytes: usize,
+}
+
+impl Pipeline {
+    pub(crate) fn push<A: AsRef<[u8]>>(&mut self, words: &[A]) {
+        write_request(words, &mut self.bytes);
+        self.requests += 1;
+    }
+
+    /// Sends the requests, which must all succeed.
+    pub(crate) fn run(&self, client: &mut Client) -> Result<Vec<Value>> {
+        run_all(client, &self.bytes, self.requests)
+    }
 }
 
 impl Shape {
+    pub(crate) fn makes_sense(self) -> bool {
+        let (least, most) = self.of.values;
+        (least..=most).contains(&self.values)
+            && (self.of.element == Element::Text || self.text_bytes == TYPICAL_BYTES)
+            && self.len() > 0
+    }
+
+    fn value_bytes(self) -> usize {
+        self.amount.bytes / self.values
+    }
+
     fn element_bytes(self) -> usize {
-        match self {
-            Self::Pages => BATCH_BYTES,
-            // A vector set has its bytes in few, long attributes, because a large graph takes long to build.
-            Self::Bitmap | Self::GrowingString | Self::VectorSet => 8000,
-            _ => 800,
+        match self.of.element {
+            Element::Text | Element::Item => self.text_bytes,
+            Element::Whole => self.value_bytes(),
+            Element::Vector => VECTOR_BYTES,
+            Element::Sample => SAMPLE_BYTES,
         }
     }
 
-    fn elements(self) -> usize {
-        BATCHES * BATCH_BYTES / self.element_bytes()
-    }
-
-    pub(crate) fn filling(self) -> Filling {
-        let requests_per_batch = self.elements() / BATCHES;
-        let batch = |nth: usize| {
-            let elements = (nth * requests_per_batch..).take(requests_per_batch);
-            Vec::from_iter(elements.map(|nth| self.add(nth, &self.element(nth)))).concat()
-        };
-        Filling {
-            batches: (0..BATCHES).map(batch).collect(),
-            requests_per_batch,
+    /// How many values get their elements one by one. The others are copies.
+    fn originals(self) -> usize {
+        match self.of.element {
+            Element::Sample => 1,
+            _ => self.values,
         }
     }
 
-    /// A text that no other element has, and that does not compress.
-    fn element(self, nth: usize) -> String {
-        const VARIANTS: usize = 1 << 20;
-        static LETTERS: LazyLock<String> = LazyLock::new(|| {
-            let letters = SmallRng::seed_from_u64(1).sample_iter(Alphanumeric);
-            String::from_iter(letters.take(VARIANTS + BATCH_BYTES).map(char::from))
-        });
-        LETTERS[nth * STRIDE % VARIANTS..][..self.element_bytes()].to_owned()
+    /// The number of elements in each value.
+    fn len(self) -> usize {
+        (self.value_bytes() / self.element_bytes()).min(ELEMENTS_MAX / self.originals())
     }
 
-    /// The key and the offset of an element, if the data are strings.
-    fn place_in_string(self, nth: usize) -> Option<(String, usize)> {
-        let huge = |position: usize| Some(("k".to_owned(), position * self.element_bytes()));
-        match self {
-            Self::Keys | Self::Pages => Some((format!("item:{nth}"), 0)),
-            Self::Bitmap => huge(self.elements() - 1 - nth),
-            Self::GrowingString => huge(nth),
-            _ => None,
+    fn place(self, value: usize, position: usize) -> Place {
+        Place {
+            value,
+            position,
+            bytes: self.element_bytes(),
         }
     }
 
-    /// The request that adds `text` as the element `nth`.
-    fn add(self, nth: usize, text: &str) -> Vec<u8> {
-        let line = match self {
-            Self::Keys | Self::Pages => format!("SET item:{nth}"),
-            Self::Bitmap | Self::GrowingString => return self.overwrite(nth, text),
-            Self::List => "RPUSH k".to_owned(),
-            Self::Hash => format!("HSET k item:{nth}"),
-            Self::Set => "SADD k".to_owned(),
-            Self::SortedSet => format!("ZADD k {nth}"),
-            Self::Stream => format!("XADD k {nth}-1 body"),
-            Self::Array => format!("ARSET k {nth}"),
-            Self::VectorSet => {
-                let vector = format!("VALUES 3 {} {} 50", nth % 97, nth % 101);
-                let line = format!("VADD k {vector} item:{nth} M 4 EF 8 SETATTR");
-                return command_with(&line, &format!(r#"{{"body":"{text}"}}"#));
+    /// The requests that fill a server. They are encoded once, because this program is not optimized.
+    pub(crate) fn filling(self) -> Vec<Pipeline> {
+        let mut batches = vec![Pipeline::default()];
+        let mut push = |command: &'static str, place: Place| {
+            let batch = batches.last_mut().expect("there is a first batch");
+            batch.push(&self.words(command, place));
+            if batch.bytes.len() >= BATCH_BYTES || batch.requests >= BATCH_REQUESTS {
+                batches.push(Pipeline::default());
             }
         };
-        command_with(&line, text)
-    }
 
-    fn overwrite(self, nth: usize, text: &str) -> Vec<u8> {
-        let (key, offset) = self.place_in_string(nth).expect("the data are strings");
-        command_with(&format!("SETRANGE {key} {offset}"), text)
-    }
-
-    fn is_collection(self) -> bool {
-        self.place_in_string(0).is_none()
-    }
-
-    /// The small write `nth`. It adds a short element to a collection, or changes the first byte of an element in a string.
-    pub(crate) fn small_write(self, nth: usize) -> Vec<u8> {
-        if self.is_collection() {
-            self.add(self.elements() + nth, &format!("write:{nth}"))
-        } else {
-            self.overwrite(nth * STRIDE % self.elements(), "!")
+        for position in 0..self.amount.other_keys {
+            let mut place = self.place(0, position);
+            place.bytes = TYPICAL_BYTES;
+            push("SET %item %text", place);
         }
+        if let Some(create) = self.of.create {
+            (0..self.values).for_each(|value| push(create, self.place(value, 0)));
+        }
+        for position in 0..self.len() {
+            (0..self.originals()).for_each(|value| push(self.of.add, self.place(value, position)));
+        }
+        for value in self.originals()..self.values {
+            push("COPY k:0 %key", self.place(value, 0));
+        }
+        batches
     }
 
-    /// A request whose reply depends on the element `nth`, but not on the small writes.
-    fn read(self, nth: usize) -> String {
-        match self {
-            Self::Keys | Self::Pages | Self::Bitmap | Self::GrowingString => {
-                let (key, offset) = self.place_in_string(nth).expect("the data are strings");
-                format!("GETRANGE {key} {} {}", offset + 1, offset + 100)
+    /// The small write `nth`, to one of the first so many `values`.
+    pub(crate) fn small_write(self, nth: usize, values: usize) -> Words {
+        let mut place = self.place(nth * STRIDE % values, nth * STRIDE / values % self.len());
+        match self.of.write {
+            SmallWrite::Changes(command) => self.words(command, place),
+            SmallWrite::Adds(_) => {
+                (place.position, place.bytes) = (self.len() + nth, 16);
+                self.words(self.of.add, place)
             }
-            Self::List => format!("LINDEX k {nth}"),
-            Self::Hash => format!("HGET k item:{nth}"),
-            Self::Set => format!("SISMEMBER k {}", self.element(nth)),
-            Self::SortedSet => format!("ZSCORE k {}", self.element(nth)),
-            Self::Stream => format!("XRANGE k {nth}-1 {nth}-1"),
-            Self::Array => format!("ARGET k {nth}"),
-            Self::VectorSet => format!("VGETATTR k item:{nth}"),
         }
     }
 
-    /// Reads the data of a server that has got so many `small_writes` since its filling.
-    pub(crate) fn fingerprint(
+    /// Replaces the placeholders in `command`.
+    fn words(self, command: &'static str, place: Place) -> Words {
+        let (n, bytes) = (place.position, place.bytes);
+        // No two elements of a value have the same variant.
+        let variant = (place.value * self.len() + n) * STRIDE % VARIANTS;
+
+        let word = |word: &'static str| {
+            let made = match word {
+                _ if !word.starts_with('%') => return word.as_bytes().into(),
+                "%text" => return text(variant, bytes).as_bytes().into(),
+                "%vector" => return vector(variant).into(),
+                "%key" => key(place.value),
+                "%n" => n.to_string(),
+                "%item" => format!("item:{n}"),
+                "%new-item" => format!("new:{n}"),
+                "%id" => format!("{n}-1"),
+                "%path" => format!("$[{n}]"),
+                "%reading" => format!("{}.{}", variant % 100, variant % 997),
+                "%document" => {
+                    let body = text(variant, bytes);
+                    format!(r#"{{"id":{n},"tags":["new","paid"],"body":"{body}"}}"#)
+                }
+                "%offset" => (n * bytes).to_string(),
+                "%second-byte" => (n * bytes + 1).to_string(),
+                "%last-byte" => (n * bytes + bytes - 1).to_string(),
+                "%bytes" => self.value_bytes().to_string(),
+                "%width" => (self.value_bytes() / 32).to_string(),
+                _ => panic!("{word} is no placeholder"),
+            };
+            made.into_bytes().into()
+        };
+        command.split(' ').map(word).collect()
+    }
+
+    /// Checks that the first so many `values` have their filling and so many `small_writes`, each once. Returns some elements.
+    pub(crate) fn check(
         self,
         client: &mut Client,
+        values: usize,
         small_writes: usize,
-    ) -> Result<Fingerprint> {
-        let len = client.say(match self {
-            Self::Keys | Self::Pages => "DBSIZE",
-            Self::Bitmap | Self::GrowingString => "STRLEN k",
-            Self::List => "LLEN k",
-            Self::Hash => "HLEN k",
-            Self::Set => "SCARD k",
-            Self::SortedSet => "ZCARD k",
-            Self::Stream => "XLEN k",
-            Self::Array => "ARCOUNT k",
-            Self::VectorSet => "VCARD k",
-        })?;
-        let added = if self.is_collection() {
-            small_writes
-        } else {
-            0
-        };
-        let filled = len.integer().unwrap_or(0) - i64::try_from(added)?;
+    ) -> Result<Vec<Value>> {
+        let keys = run(client, "DBSIZE")?.integer().unwrap_or(0);
         ensure!(
-            filled >= i64::try_from(self.elements())?,
-            "data are missing: the length is {len}, after {added} small additions"
+            usize::try_from(keys)? >= values + self.amount.other_keys,
+            "data are missing: there are only {keys} keys"
         );
 
-        let last = self.elements() - 1;
-        let sample = |nth| client.say(&self.read(last * nth / (SAMPLES - 1)));
-        Ok(Fingerprint {
-            len: filled,
-            samples: (0..SAMPLES).map(sample).collect::<Result<_>>()?,
-        })
+        if let SmallWrite::Adds(count) = self.of.write {
+            let found = usize::try_from(self.count(client, count, values)?)?;
+            let expected = values * self.len() + small_writes;
+            ensure!(
+                found == expected,
+                "there are {found} elements, not {expected}"
+            );
+        }
+
+        let mut samples = Pipeline::default();
+        for nth in 0..SAMPLES {
+            let [value, position] = [values, self.len()].map(|all| (all - 1) * nth / (SAMPLES - 1));
+            samples.push(&self.words(self.of.read, self.place(value, position)));
+        }
+        samples.run(client)
     }
+
+    /// Sends `command` for the first so many `values`, and adds up the first number of each reply.
+    fn count(self, client: &mut Client, command: &'static str, values: usize) -> Result<i64> {
+        let mut sum = 0;
+        for first in (0..values).step_by(BATCH_REQUESTS) {
+            let mut batch = Pipeline::default();
+            for value in (first..values).take(BATCH_REQUESTS) {
+                batch.push(&self.words(command, self.place(value, 0)));
+            }
+            for reply in batch.run(client)? {
+                let number = reply
+                    .elements()
+                    .iter()
+                    .chain([&reply])
+                    .find_map(Value::integer);
+                sum += number.with_context(|| format!("{command}: {reply}"))?;
+            }
+        }
+        Ok(sum)
+    }
+}
+
+pub(crate) fn key(value: usize) -> String {
+    format!("k:{value}")
+}
+
+/// A text that does not compress.
+pub(crate) fn text(variant: usize, bytes: usize) -> &'static str {
+    static LETTERS: LazyLock<String> = LazyLock::new(|| {
+        let letters = SmallRng::seed_from_u64(1).sample_iter(Alphanumeric);
+        String::from_iter(letters.take(VARIANTS + HUGE_BYTES).map(char::from))
+    });
+    &LETTERS[variant..][..bytes]
+}
+
+fn vector(variant: usize) -> &'static [u8] {
+    static FLOATS: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let floats = SmallRng::seed_from_u64(1).random_iter::<f32>();
+        let floats = floats.take(VARIANTS + VECTOR_BYTES);
+        Vec::from_iter(floats.flat_map(|float| (float - 0.5).to_le_bytes()))
+    });
+    &FLOATS[variant * size_of::<f32>()..][..VECTOR_BYTES]
 }
 
 /// Encodes a request whose arguments are the words of `line`, and then `value`.

@@ -7,22 +7,26 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use dovetail_tests::Value;
 use dovetail_tests::proxy::{Direction, ProxyConditions};
 
 use crate::MB;
-use crate::cell::{Cell, Disk, Operation, Topology, Writes};
+use crate::cell::{Cell, Disk, Operation, Topology};
+use crate::clients::{Writer, load_in_bulk, stall_readers};
 use crate::group::{self, BACKLOG_BYTES, Group, Info, PRIMARY, RECEIVER, run, run_all};
 use crate::machine::{Machine, Size};
-use crate::shape::{Filling, Fingerprint, command_with};
+use crate::shape::{Pipeline, command_with, key};
 
 const SNAPSHOT_FILE: &str = "dump.rdb";
+const SAVE_STATUS: &str = "rdb_last_bgsave_status";
 
 /// The peak is the largest sample, so it can be too low. Only the kernel decides whether the memory was enough.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(3);
 
-/// The writer sends one pipeline in each interval.
-const WRITE_INTERVAL: Duration = Duration::from_millis(10);
-const STEADY_PIPELINE: usize = 50;
+/// A throttled disk takes so long for a snapshot.
+const THROTTLED_SECONDS: u64 = 4;
+/// A pause is longer than the ten seconds after which a server might take its disk for broken.
+const PAUSE: Duration = Duration::from_secs(12);
 
 /// A slow link crawls for four seconds, which is longer than a primary lets its writers wait for a receiver.
 const CRAWL_BYTES_PER_SECOND: u64 = MB / 4;
@@ -33,7 +37,9 @@ const CRAWL_BYTES: u64 = MB;
 pub(crate) struct Trial<'a> {
     pub(crate) program: &'a Path,
     pub(crate) cell: Cell,
-    pub(crate) filling: &'a Filling,
+    pub(crate) filling: &'a [Pipeline],
+    /// The size of a snapshot, from which the speed of a slow disk follows.
+    pub(crate) snapshot_bytes: u64,
     /// The longest time for one step.
     pub(crate) patience: Duration,
 }
@@ -47,6 +53,8 @@ pub(crate) struct Outcome {
 pub(crate) struct Finished {
     /// Whether the operation has left a snapshot in the subject's folder, from which a restart would load.
     pub(crate) left_snapshot: bool,
+    /// The longest time that the writer has waited for its replies.
+    pub(crate) longest_wait: Duration,
 }
 
 /// What a server takes when nothing happens.
@@ -77,7 +85,7 @@ impl Trial<'_> {
             peak_memory = peak_memory.max(machine.used_memory()?);
             Ok(())
         };
-        let mut result = with_repeated(SAMPLE_INTERVAL, sample, || scene.play(&machine.dir()));
+        let mut result = with_repeated(SAMPLE_INTERVAL, sample, || scene.play());
 
         let ran_out_of_memory = machine.has_run_out_of_memory()?;
         if ran_out_of_memory {
@@ -117,7 +125,8 @@ impl Trial<'_> {
             cell: self.cell,
             filling: self.filling,
             group: Group::spawn(self.program, self.cell, machines, self.patience)?,
-            small_writes: 0,
+            snapshot_bytes: self.snapshot_bytes,
+            writer: Writer::new(self.cell),
         })
     }
 }
@@ -125,33 +134,47 @@ impl Trial<'_> {
 /// A trial whose servers run.
 struct Scene<'a> {
     cell: Cell,
-    filling: &'a Filling,
+    filling: &'a [Pipeline],
+    snapshot_bytes: u64,
     group: Group<'a>,
-    /// The number of small writes that the primary has acknowledged.
-    small_writes: usize,
+    writer: Writer,
 }
 
 impl Scene<'_> {
-    fn play(&mut self, subject_dir: &Path) -> Result<Finished> {
+    fn play(&mut self) -> Result<Finished> {
+        let machine = self.group.machine;
         self.group.await_primary()?;
         self.fill().context("in the filling")?;
-        let filled = self.fingerprint(PRIMARY)?;
+        // A cache has evicted some of its data.
+        let samples = (!self.cell.is_cache()).then(|| self.check(PRIMARY));
+        let samples = samples.transpose().context("after the filling")?;
 
+        if self.cell.has_slow_disk() {
+            machine.throttle_disk(Some(MB.max(self.snapshot_bytes / THROTTLED_SECONDS)))?;
+        }
         self.operate().context("in the operation")?;
+        if self.cell.has_slow_disk() {
+            machine.throttle_disk(None)?;
+        }
         self.group
             .await_idle(&mut self.group.client(self.group.subject)?)?;
-        let left_snapshot = subject_dir.join(SNAPSHOT_FILE).exists();
+        let left_snapshot = machine.dir().join(SNAPSHOT_FILE).exists();
 
-        self.check_data(&filled).context("after the operation")?;
+        if let Some(samples) = samples {
+            self.check_data(&samples).context("after the operation")?;
+        }
         self.check_service().context("after the operation")?;
-        Ok(Finished { left_snapshot })
+        Ok(Finished {
+            left_snapshot,
+            longest_wait: self.writer.longest_wait,
+        })
     }
 
     fn fill(&self) -> Result<()> {
         let mut client = self.group.client(PRIMARY)?;
         let replicas = i64::try_from(self.group.len() - 1)?;
-        for batch in &self.filling.batches {
-            run_all(&mut client, batch, self.filling.requests_per_batch)?;
+        for batch in self.filling {
+            batch.run(&mut client)?;
             if replicas > 0 {
                 // Otherwise, the primary's memory would depend on how far the replicas happen to lag.
                 self.group.wait("the replicas have the batch", || {
@@ -167,6 +190,9 @@ impl Scene<'_> {
         match self.cell.operation {
             Operation::Fill => Ok(()),
             Operation::Refill => self.refill(),
+            Operation::Save if self.cell.disk == Disk::Pausing => {
+                self.while_writing(save_with_pause)
+            }
             Operation::Save => self.while_writing(save),
             Operation::Rewrite => self.rewrite(),
             Operation::Serve | Operation::Follow => {
@@ -175,15 +201,26 @@ impl Scene<'_> {
             }
             Operation::PrimaryCrash => self.crash_primary(),
             Operation::Load => {
-                run(&mut self.group.client(PRIMARY)?, "SAVE")?;
+                self.request("SAVE")?;
                 self.restart()
             }
             Operation::Replay => self.restart(),
+            Operation::Dump => self.request(&format!("DUMP {}", key(0))),
+            Operation::Sort => {
+                self.request(&format!("SORT {} ALPHA STORE sorted", key(0)))?;
+                self.request("DEL sorted")
+            }
+            Operation::BulkLoaders => self.while_writing(load_in_bulk),
+            Operation::StalledReaders => self.while_writing(stall_readers),
         }
     }
 
+    fn request(&self, line: &str) -> Result<()> {
+        run(&mut self.group.client(PRIMARY)?, line).map(drop)
+    }
+
     fn refill(&self) -> Result<()> {
-        run(&mut self.group.client(PRIMARY)?, "FLUSHALL")?;
+        self.request("FLUSHALL")?;
         self.fill()
     }
 
@@ -269,43 +306,30 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Runs `work` while a client sends small writes to the primary. They may wait, but must not fail.
+    /// Runs `work` while the writer uses the primary.
     fn while_writing(&mut self, work: impl FnOnce(&Group<'_>) -> Result<()>) -> Result<()> {
-        let (shape, written) = (self.cell.shape, &mut self.small_writes);
-        let pipeline = match self.cell.writes {
-            Writes::Light => 1,
-            Writes::Steady => STEADY_PIPELINE,
-        };
-
         let mut client = self.group.client(PRIMARY)?;
-        let write = || {
-            let requests = (*written..)
-                .take(pipeline)
-                .map(|nth| shape.small_write(nth));
-            run_all(&mut client, &Vec::from_iter(requests).concat(), pipeline)?;
-            *written += pipeline;
-            Ok(())
-        };
-        with_repeated(WRITE_INTERVAL, write, || work(&self.group))
+        self.writer.set_ttls(&mut client)?;
+
+        let interval = self.writer.interval();
+        let write = || self.writer.write(&mut client);
+        with_repeated(interval, write, || work(&self.group))
     }
 
-    fn fingerprint(&self, position: usize) -> Result<Fingerprint> {
+    /// Checks the data of one server, and returns some of its elements.
+    fn check(&self, position: usize) -> Result<Vec<Value>> {
         let mut client = self.group.client(position)?;
-        self.cell.shape.fingerprint(&mut client, self.small_writes)
+        let (values, written) = (self.writer.lasting_values(), self.writer.written);
+        let samples = self.cell.shape.check(&mut client, values, written);
+        samples.with_context(|| format!("on server {position}"))
     }
 
     /// All servers must have the data of the filling, and the small writes.
-    fn check_data(&self, filled: &Fingerprint) -> Result<()> {
+    fn check_data(&self, samples: &[Value]) -> Result<()> {
         self.group.await_replicas()?;
         for position in 0..self.group.len() {
-            let Fingerprint { len, samples } = self.fingerprint(position)?;
-            let expected = filled.len;
             ensure!(
-                len == expected,
-                "server {position} has the length {len}, not {expected}"
-            );
-            ensure!(
-                samples == filled.samples,
+                self.check(position)? == samples,
                 "server {position} has other elements"
             );
         }
@@ -333,11 +357,22 @@ impl Scene<'_> {
 }
 
 fn save(group: &Group<'_>) -> Result<()> {
-    run_job(group, "BGSAVE", "rdb_last_bgsave_status")
+    run_job(group, "BGSAVE", SAVE_STATUS)
 }
 
-/// Starts a background job on the subject with `command`, and waits until the field `status` reports its success.
+fn save_with_pause(group: &Group<'_>) -> Result<()> {
+    start_job(group, "BGSAVE")?;
+    group.machine.pause_disk(PAUSE)?;
+    await_job(group, "BGSAVE", SAVE_STATUS)
+}
+
 fn run_job(group: &Group<'_>, command: &str, status: &str) -> Result<()> {
+    start_job(group, command)?;
+    await_job(group, command, status)
+}
+
+/// Starts a background job on the subject with `command`.
+fn start_job(group: &Group<'_>, command: &str) -> Result<()> {
     let mut client = group.client(group.subject)?;
     // After a full resync, the server can begin a job of its own at any moment.
     group.wait("the job has begun", || {
@@ -348,10 +383,13 @@ fn run_job(group: &Group<'_>, command: &str, status: &str) -> Result<()> {
             .any(|words| reply.to_string().contains(words));
         ensure!(is_busy || !reply.is_error(), "{command}: {reply}");
         Ok(!is_busy)
-    })?;
+    })
+}
 
+/// Waits until the field `status` reports the success of the job.
+fn await_job(group: &Group<'_>, command: &str, status: &str) -> Result<()> {
     let info = group
-        .await_idle(&mut client)
+        .await_idle(&mut group.client(group.subject)?)
         .with_context(|| command.to_owned())?;
     ensure!(info.text(status)? == "ok", "{command} has failed");
     Ok(())

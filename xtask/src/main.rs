@@ -20,6 +20,7 @@ mod guides;
 mod kafka;
 mod lab;
 mod lint;
+mod linux61;
 mod macos;
 mod one_build;
 mod package;
@@ -30,6 +31,7 @@ mod power_cut;
 mod previous_release;
 mod programs;
 mod python;
+mod qemu;
 mod redis;
 mod release;
 mod setup;
@@ -108,6 +110,13 @@ enum Task {
         /// The cargo profile for the server. With `dev`, the emulator is too slow for the deadlines of some tests.
         #[arg(long, default_value = "ci")]
         profile: String,
+    },
+    /// Test the pollers and a few cells of `small-machine` in QEMU, on Linux 6.1 with cgroups v2 (needs Debian 12). The server
+    /// is `DOVETAIL_SERVER`, or else the last release build.
+    Linux61 {
+        /// Take the tests from the build of plain `cargo test`, which lacks most of those for `io_uring`.
+        #[arg(long)]
+        unoptimized: bool,
     },
     /// Check and test the Python package from its sources. This builds nothing.
     Python {
@@ -247,6 +256,7 @@ fn run(task: Task) -> Result<()> {
         Task::Package(args) => package::run(&workspace, &args),
         Task::Release(step) => release::run(&workspace, step),
         Task::Arm64 { profile } => arm64::run(&workspace, &profile),
+        Task::Linux61 { unoptimized } => linux61::run(&workspace, unoptimized),
         Task::Lab { folder } => lab::run(&workspace, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

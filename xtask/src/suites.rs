@@ -140,6 +140,9 @@ macro_rules! test_optimized {
     };
 }
 
+/// The same beginning, for tasks that run a test program themselves.
+pub(crate) const TEST_OPTIMIZED: &str = test_optimized!();
+
 /// Runs all tests of these `[[test]]` targets, also the ignored ones, except those that need the peers of long runs.
 macro_rules! targets {
     ($($name:literal),+) => {
@@ -766,9 +769,10 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (Program::CargoWithCgroups, "build --release"),
             (Program::CargoWithCgroups, "test --test small-machine"),
+            (Program::Xtask, "linux61"),
         ],
     )
-    .needs(&["setup"])
+    .needs(&["setup", "setup-peers"])
     .long(),
     suite(
         "power-cut",
