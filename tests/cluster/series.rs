@@ -161,8 +161,7 @@ fn a_caching_client_is_told_not_to_keep_the_series_of_another_shard() -> Result<
 #[test]
 fn a_source_takes_no_samples_while_a_migration_separates_it_from_its_destination() -> Result<()> {
     let cluster = three_shards()?;
-    let slot = cluster.members[0].say("CLUSTER KEYSLOT s7")?.integer();
-    let slot = u16::try_from(slot.context("a slot")?)?;
+    let slot: u16 = cluster.members[0].say("CLUSTER KEYSLOT s7")?.parse()?;
     let owner = cluster.owner_of(slot)?;
     let (from, to) = (&cluster.members[owner], &cluster.members[(owner + 1) % 3]);
     to.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()?))?;

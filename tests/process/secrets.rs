@@ -82,6 +82,28 @@ fn the_line_of_the_default_user_gets_its_password_from_the_environment(
     Ok(())
 }
 
+fn a_second_password_does_not_keep_that_from_the_environment_in_the_file(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = |text: &str, password| {
+        let launch = setup.launch().config(text);
+        launch.env("DOVETAIL_REQUIREPASS", password)
+    };
+    let server = launch("", "old").start()?;
+    let mut client = server.client()?;
+    for command in ["AUTH old", "ACL SETUSER default >other", "CONFIG REWRITE"] {
+        client.expect(command, "+OK\r\n")?;
+    }
+
+    let file = std::fs::read_to_string(server.dir().join("server.conf"))?;
+    let line = file.lines().find(|line| line.starts_with("user "));
+    let server = launch(line.unwrap_or_default(), "new").start()?;
+    let mut client = server.client()?;
+    ensure!(client.say("AUTH old")?.is_error());
+    client.expect("AUTH other", "+OK\r\n")?;
+    client.expect("AUTH new", "+OK\r\n")
+}
+
 fn acl_save_keeps_the_hash_of_a_password_from_the_environment(setup: &Setup) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("users.acl");
@@ -150,6 +172,7 @@ one_poller!(
     the_server_takes_the_password_from_the_environment,
     config_rewrite_skips_values_that_still_come_from_the_environment,
     the_line_of_the_default_user_gets_its_password_from_the_environment,
+    a_second_password_does_not_keep_that_from_the_environment_in_the_file,
     acl_save_keeps_the_hash_of_a_password_from_the_environment,
     an_empty_variable_does_not_remove_the_password,
     a_password_that_the_primary_repeats_is_not_logged,

@@ -32,6 +32,8 @@ one_poller! {
     an_erasure_costs_an_absent_replica_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_erasure_keeps_the_files_for_a_connected_replica_that_lags,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_shutdown_completes_an_erasure_that_waits,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -413,7 +415,8 @@ fn an_erasure_costs_an_absent_replica_a_full_resync(setup: &Setup) -> Result<()>
     ensure_full_resyncs(&primary, "2")
 }
 
-fn an_erasure_keeps_the_files_for_a_connected_replica_that_lags(setup: &Setup) -> Result<()> {
+/// A primary whose erasure waits, and its stopped replica.
+fn with_waiting_erasure(setup: &Setup) -> Result<(Server, Server)> {
     let launch = with_aof(setup).option("auto-aof-rewrite-percentage", "0");
     let primary = launch.start()?;
     let replica = start_replica(&launch, &primary)?;
@@ -428,7 +431,19 @@ fn an_erasure_keeps_the_files_for_a_connected_replica_that_lags(setup: &Setup) -
     client.say("BGREWRITEAOF")?;
     await_field(&mut client, "aof_last_erasure_status", "waiting")?;
     ensure!(kept_files(primary.dir())?.len() == 1);
+    Ok((primary, replica))
+}
 
+fn a_shutdown_completes_an_erasure_that_waits(setup: &Setup) -> Result<()> {
+    let (primary, _replica) = with_waiting_erasure(setup)?;
+    primary.client()?.say("CONFIG SET shutdown-timeout 0")?;
+    let dir = stop(primary)?;
+    ensure!(kept_files(dir.path())?.is_empty());
+    Ok(())
+}
+
+fn an_erasure_keeps_the_files_for_a_connected_replica_that_lags(setup: &Setup) -> Result<()> {
+    let (primary, replica) = with_waiting_erasure(setup)?;
     replica.signal("CONT")?;
     await_kept_files(&primary, 0)?;
     ensure_same_digests(&[&primary, &replica])?;

@@ -106,3 +106,31 @@ fn a_password_or_an_explicit_choice_admits_remote_operators() -> Result<()> {
         from_outside(&in_image)?.expect("SENTINEL REMOVE db", OK)
     })
 }
+
+#[test]
+fn the_password_from_the_environment_applies_and_is_never_saved() -> Result<()> {
+    let text = format!("{MONITOR}user default on nopass ~* &* +@all\n");
+    let launch = Launch::bare(&Make::Dovetail.program()?).config(&text);
+    let launch = launch
+        .flag("sentinel")
+        .env("DOVETAIL_REQUIREPASS", "secret");
+    let mut sentinel = launch.spawn(free_port()?)?;
+    sentinel.wait_log("+monitor")?;
+
+    let mut client = sentinel.client()?;
+    ensure!(client.say("SENTINEL MASTERS")?.is_error());
+    for command in [
+        "AUTH secret",
+        "ACL SETUSER default -shutdown",
+        "SENTINEL FLUSHCONFIG",
+    ] {
+        client.expect(command, OK)?;
+    }
+    let file = std::fs::read_to_string(sentinel.dir().join("server.conf"))?;
+    ensure!(
+        file.contains("user default on sanitize-payload ~* &* +@all -shutdown"),
+        "{file}"
+    );
+    ensure!(!file.contains("secret"), "{file}");
+    Ok(())
+}

@@ -1,7 +1,7 @@
 //! JSON commands that need special care from other features, such as the AOF and tracking.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{last_increment, records, start_in_dir, stop};
+use dovetail_tests::durable::{await_no_child, last_increment, records, start_in_dir, stop};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Server, Setup, Value, one_poller};
 
@@ -11,6 +11,7 @@ one_poller! {
     a_pop_with_a_format_is_logged_without_it_and_survives_a_restart,
     an_aof_of_redis_with_the_format_of_a_pop_loads,
     a_replayed_path_selects_what_it_did_on_the_server_that_wrote_the_aof,
+    a_replica_remembers_across_a_rewrite_that_it_follows_redis,
     a_client_follows_the_rfc_and_its_writes_survive_in_an_aof_of_redis,
 }
 
@@ -120,6 +121,22 @@ fn a_replayed_path_selects_what_it_did_on_the_server_that_wrote_the_aof(
     let of_redis = start_on_aof(setup, "7.4.2", &commands)?;
     assert_eq!(document(&of_redis, "k")?, r#"[{"x":1},{}]"#);
     assert_eq!(document(&of_redis, "other")?, r#"{"b":[2]}"#);
+    Ok(())
+}
+
+fn a_replica_remembers_across_a_rewrite_that_it_follows_redis(setup: &Setup) -> Result<()> {
+    let replica = start_on_aof(setup, "7.4.2", &[ITEMS])?;
+    let mut client = replica.client()?;
+    client.expect("REPLICAOF 127.0.0.1 1", "+OK\r\n")?;
+    client.say("BGREWRITEAOF")?;
+    await_no_child(&mut client)?;
+
+    let dir = stop(replica)?;
+    let delete = records(&["JSON.DEL k $[?(@.x==@.y)]"]);
+    let path = last_increment(dir.path())?;
+    std::fs::write(&path, [std::fs::read(&path)?, delete].concat())?;
+    let server = start_in_dir(&setup.launch().option("appendonly", "yes"), dir)?;
+    assert_eq!(document(&server, "k")?, r#"[{"x":1},{}]"#);
     Ok(())
 }
 

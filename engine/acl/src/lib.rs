@@ -135,21 +135,26 @@ impl Acl {
 
         // In the file, the hash could be cracked, and would outlive a change of the variable.
         let line = |user: &Rc<User>| match password_from_environment(config) {
-            Some(password) if user.name() == DEFAULT_USER && user.has_only_password(password) => {
-                file::config_line(&user.without_passwords())
+            Some(password) if user.name() == DEFAULT_USER => {
+                file::config_line(&user.without_password(password))
             }
             _ => file::config_line(user),
         };
         users.map(line).collect()
     }
 
-    /// Gives the default user the password from the environment, unless its line has one. Redis writes a line with
-    /// `nopass` into every file that it rewrites, which would leave the server open.
+    /// Adds the password from the environment to those of the default user. Redis writes a line with `nopass` into every
+    /// file that it rewrites, which would leave the server open.
     pub fn apply_environment(&mut self, config: &Config) {
-        if let Some(password) = password_from_environment(config)
-            && self.default_user().password_hashes().next().is_none()
+        // `ACL SAVE` writes all passwords, so one that its file lacks was revoked.
+        let user = self.default_user();
+        let is_complete =
+            !config.security.aclfile.is_empty() && user.password_hashes().next().is_some();
+        if let Some(password) = password_from_environment(config).filter(|it| !it.is_empty())
+            && !is_complete
         {
-            self.set_default_password(password);
+            let user = user.with_password(password);
+            self.users.insert(DEFAULT_USER.into(), Rc::new(user));
         }
     }
 

@@ -62,15 +62,17 @@ impl User {
         }
     }
 
-    pub(super) fn has_only_password(&self, password: &[u8]) -> bool {
-        self.passwords == [hash(password)]
+    pub(super) fn with_password(&self, password: &[u8]) -> Self {
+        let mut user = self.without_password(password);
+        user.has_no_password = false;
+        user.passwords.push(hash(password));
+        user
     }
 
-    pub(super) fn without_passwords(&self) -> Self {
-        Self {
-            passwords: Vec::new(),
-            ..self.clone()
-        }
+    pub(super) fn without_password(&self, password: &[u8]) -> Self {
+        let mut user = self.clone();
+        user.passwords.retain(|known| *known != hash(password));
+        user
     }
 
     /// The name with which clients log in.

@@ -915,6 +915,7 @@ impl Reader {
         self.checker.cover(line);
         let time = annotation_text(line).strip_prefix(b"TS:");
         let time = time.and_then(parse_i64);
+        self.note_annotation();
         Ok(time.map_or(Found::Annotation, Found::Timestamp))
     }
 

@@ -5,7 +5,6 @@
 //! Invariant: `weights` has the weight of every locator that is not in `recent`, unless that weight is 0.
 //! Cost: one comparison for a record that has changed recently, and else a lookup. Records without an object cost nothing.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::entry_ref::EntryRef;
@@ -19,6 +18,12 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The bytes of a record's object if the owner of the store counts it as large, and else 0. It must cost O(1).
 pub type Weigh<T> = fn(EntryRef<'_, T>) -> usize;
+
+#[expect(
+    clippy::disallowed_types,
+    reason = "the keys are seeded hashes, and the map is never iterated"
+)]
+type Weights = std::collections::HashMap<Locator, usize, BuildHasherDefault<LocatorHasher>>;
 
 /// A locator is a hash already.
 #[derive(Default)]
@@ -44,7 +49,7 @@ pub(crate) struct LargeObjects<T> {
     /// The records that have changed since they were weighed, each in the place that its locator selects. An unused place has
     /// any locator, because weighing a record twice does no harm.
     recent: [Locator; RECENT],
-    weights: HashMap<Locator, usize, BuildHasherDefault<LocatorHasher>>,
+    weights: Weights,
     /// The sum of `weights`.
     total: usize,
 }
@@ -54,7 +59,7 @@ impl<T> LargeObjects<T> {
         Self {
             weigh,
             recent: [Locator::default(); RECENT],
-            weights: HashMap::default(),
+            weights: Weights::default(),
             total: 0,
         }
     }

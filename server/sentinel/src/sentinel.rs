@@ -97,6 +97,10 @@ fn network(server: &ServerConfig) -> Network {
 /// on a sentinel.
 fn for_clients(server: ServerConfig) -> ServerConfig {
     let mut config = ServerConfig::default();
+    if server.is_from_environment("requirepass") {
+        config.note_from_environment("requirepass", server.security.requirepass.clone());
+    }
+
     let io_threads = config.network.io_threads;
     config.network = server.network;
     config.tls = server.tls;

@@ -12,7 +12,7 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::{Launch, Server, Setup, one_poller};
+use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 use super::{BASE, Folder, INCR, LONE, PAIR, loads, logging, refuses, run_advice, two};
 use crate::checkpoints::kill;
@@ -120,6 +120,24 @@ fn a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced(setup: &Setup) -> Re
     Ok(())
 }
 
+fn an_idle_server_notes_what_it_has_synced(setup: &Setup) -> Result<()> {
+    let launch = logging(setup).option("appendfsync", "no");
+    let server = with_orders(&with_plain_files(launch), &"x".repeat(5000))?;
+    server
+        .client()?
+        .expect("CONFIG SET appendfsync everysec", "+OK\r\n")?;
+    let path = last_increment(server.dir())?;
+    until("the file has the note", || {
+        Ok(fs::read_to_string(&path)?
+            .contains("#SYNCED:")
+            .then_some(()))
+    })?;
+
+    let dir = kill(server)?;
+    edit(&dir, b"xx", |bytes, _| bytes[1024..1536].fill(0))?;
+    refuses(&logging(setup), dir, &["their checksum is wrong"]).map(drop)
+}
+
 fn each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof(setup: &Setup) -> Result<()> {
     let launch = with_plain_files(logging(setup));
     let mut dir = Folder::new(LONE).file(INCR, two()).make()?;
@@ -162,6 +180,20 @@ fn a_final_flushall_can_be_removed_by_hand(setup: &Setup) -> Result<()> {
         loads(&strict, dir, &[("a", "1")])?;
     }
     Ok(())
+}
+
+fn a_final_flushall_can_be_removed_before_the_note_of_a_shutdown(setup: &Setup) -> Result<()> {
+    let server = logging(setup).option("appendfsync", "no").start()?;
+    let large = "x".repeat(2000);
+    server.client()?.call(&["SET", "a", &large])?;
+    server.client()?.expect("FLUSHALL", "+OK\r\n")?;
+    let dir = stop(server)?;
+
+    edit(&dir, &records(&["FLUSHALL"]), |bytes, at| {
+        let len = bytes[at..].windows(8).position(|it| it == b"#SYNCED:");
+        bytes.drain(at..at + len.expect("the note"));
+    })?;
+    loads(&logging(setup), dir, &[("a", &large)]).map(drop)
 }
 
 fn an_earlier_command_can_be_removed_together_with_the_checksums(setup: &Setup) -> Result<()> {
@@ -225,8 +257,10 @@ one_poller!(
     damage_before_intact_writes_is_refused_and_the_printed_command_keeps_them,
     the_printed_command_keeps_the_files_after_a_damaged_one,
     a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced,
+    an_idle_server_notes_what_it_has_synced,
     each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof,
     a_final_flushall_can_be_removed_by_hand,
+    a_final_flushall_can_be_removed_before_the_note_of_a_shutdown,
     an_earlier_command_can_be_removed_together_with_the_checksums,
     a_flipped_type_in_the_manifest_deletes_no_file,
     no_flipped_bit_in_any_file_loses_or_changes_a_write_without_a_refusal,

@@ -228,7 +228,8 @@ impl OpenAof {
         }
         progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
 
-        let deadlines = self.next_write().into_iter().chain(self.next_sync());
+        let deadlines = [self.next_write(), self.next_sync(), self.next_sync_note()];
+        let deadlines = deadlines.into_iter().flatten();
         // Set no deadline while writes wait for a job: the end of that job wakes the event loop.
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
         progress.next_deadline = if waits_for_job { None } else { deadlines.min() };
@@ -370,6 +371,9 @@ impl OpenAof {
                 self.syncs
                     .on_blocking_sync(Err(error), self.writer.written());
             }
+            if self.next_sync_note().is_some_and(|at| at <= now) {
+                self.writer.push_sync_note(self.now, &self.settings);
+            }
             if self.is_write_due() && !self.is_disk_busy() {
                 self.writer.write_now(now);
             }
@@ -416,6 +420,12 @@ impl OpenAof {
     fn next_sync(&self) -> Option<Micros> {
         let start = self.syncs.next_start(self.fsync(), self.writer.written());
         start.filter(|_| self.rotations.is_empty())
+    }
+
+    /// When an idle server notes in the file what has been synced. A file that is being replaced needs no note.
+    fn next_sync_note(&self) -> Option<Micros> {
+        let at = self.writer.sync_note_at(&self.settings);
+        at.filter(|_| self.rotations.is_empty() && self.syncs.failure().is_none())
     }
 
     /// Starts the next job on the directory. Returns false if none is due.

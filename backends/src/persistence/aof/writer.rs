@@ -14,6 +14,8 @@ use std::path::PathBuf;
 
 /// Time until a failed write is retried.
 const RETRY_AFTER: Micros = Micros::from_millis(100);
+/// After this long without a write, a `#SYNCED:` line that is needed gets a batch of its own.
+const IDLE_AFTER: Micros = Micros::from_millis(100);
 /// A batch that waits this long to be written is counted in `delayed_fsyncs`.
 const LONG_DELAY: Micros = Micros::from_secs(2);
 /// The maximum capacity that the batch's buffer keeps after a write.
@@ -88,7 +90,7 @@ struct SyncNotes {
     /// The length that the next batch reports as durable.
     due: Option<u64>,
     /// Whether the last batch follows an announced one that no line reports as durable.
-    is_needed_at_close: bool,
+    is_needed: bool,
 }
 
 /// Writes to the end of the AOF.
@@ -225,7 +227,7 @@ impl Writer {
         let checksums = &mut self.increment.checksum_writer;
         if settings.checksums {
             let notes = &mut self.sync_notes;
-            notes.is_needed_at_close = notes.has_announced || notes.running.is_some();
+            notes.is_needed = notes.has_announced || notes.running.is_some();
             notes.has_announced |= checksums.begin_batch(bytes, records.len());
         }
 
@@ -263,10 +265,23 @@ impl Writer {
         }
     }
 
+    /// When to call [`Self::push_sync_note`], unless a change comes first and takes the line with it.
+    pub(super) fn sync_note_at(&self, settings: &Settings) -> Option<Micros> {
+        let notes = &self.sync_notes;
+        let waits = settings.checksums && notes.is_needed && notes.due.is_some();
+        (waits && self.batch.since.is_none()).then(|| self.last_write_at.plus(IDLE_AFTER))
+    }
+
+    /// Adds the `#SYNCED:` line that is due, without a change. No job may be running.
+    pub(super) fn push_sync_note(&mut self, now: Now, settings: &Settings) {
+        self.push(now, &[], self.written, settings);
+        self.push_annotated(now, &[], settings);
+    }
+
     /// Reports the whole file as durable, if a start could otherwise take later damage for a power failure, and cut off intact
     /// writes. All changes must be synced. The line is only a precaution, so a full disk is no error. Returns whether it was written.
     pub(super) fn write_last_sync_note(&mut self, settings: &Settings) -> bool {
-        if !self.sync_notes.is_needed_at_close || !settings.checksums {
+        if !self.sync_notes.is_needed || !settings.checksums {
             return false;
         }
 

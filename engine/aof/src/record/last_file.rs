@@ -20,6 +20,8 @@ const AHEAD_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Lookahead {
     /// Whether the batch has had a command other than SELECT.
     has_write: bool,
+    /// Whether the batch has no command, and a `#SYNCED:` line with more bytes than there are before it.
+    lacks_synced_bytes: bool,
     /// Set once looking further ahead cannot tell more.
     is_done: bool,
     /// The length of the complete items after the record that is held back.
@@ -29,7 +31,9 @@ pub(super) struct Lookahead {
 impl Reader {
     /// Holds back the current record, which is complete, if a power failure may have torn it.
     pub(super) fn check_ahead(&mut self, mut ahead: Lookahead) -> Result<(), Stop> {
+        ahead.lacks_synced_bytes = false;
         if ahead.is_done || !self.checker.is_announced {
+            self.lookahead = Some(ahead);
             return Ok(());
         }
 
@@ -132,13 +136,27 @@ impl Reader {
         }
     }
 
+    /// Looks at the annotation that ends at the current position, if this is the last file.
+    pub(super) fn note_annotation(&mut self) {
+        let offset = self.offset();
+        if let Some(ahead) = &mut self.lookahead
+            && self.buf[self.start..self.at].starts_with(SYNCED)
+        {
+            let mut lengths = synced_lengths(&self.buf[self.start..self.at]);
+            ahead.lacks_synced_bytes |= lengths.any(|len| len > offset);
+        }
+    }
+
     /// Handles a checksum line of the last file that has failed with `error`. It ends at the current position.
     pub(super) fn on_wrong_line(&mut self, error: AofError) -> Stop {
         let line = self.buf[self.start..self.at].strip_suffix(b"\r\n");
         let covered = self.offset() - self.checker.since;
+        let lacks_synced_bytes = self.lookahead.is_some_and(|it| it.lacks_synced_bytes);
         match line.and_then(Line::parse) {
             // Damage leaves no valid records that are too short. Removing one by hand does, as after a mistaken FLUSHALL.
-            Some(Line::Checksum { len, .. }) if len > covered && self.swallowed.is_none() => {
+            Some(Line::Checksum { len, .. })
+                if (len > covered || lacks_synced_bytes) && self.swallowed.is_none() =>
+            {
                 self.at = self.start;
                 self.expect_tail(Tail::Edited { cut: self.cut }, error)
             }

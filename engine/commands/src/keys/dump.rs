@@ -70,6 +70,9 @@ pub(crate) const SPECS: &[Spec] = &[
     },
 ];
 
+/// DUMP refuses no value of this size for lack of memory: its payload is like any other reply.
+const SMALL_VALUE_BYTES: u64 = 1 << 20;
+
 /// Debug builds check that a DUMP payload can be restored, but only up to this length, to keep the tests fast.
 const CHECKED_BYTES: usize = 1024;
 
@@ -117,7 +120,8 @@ fn room_beside_large_buffers(ctx: &mut Ctx<'_>) -> Option<u64> {
     let reserve = available / 8;
     let buffers = ctx.transient_memory() + ctx.reply.buf.len() as u64;
     let are_large = available > 0 && buffers > reserve;
-    are_large.then(|| (available - reserve).saturating_sub(ctx.host.used_memory()))
+    let room = || (available - reserve).saturating_sub(ctx.host.used_memory());
+    are_large.then(|| room().max(SMALL_VALUE_BYTES))
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -112,6 +112,12 @@ impl PersistenceState {
         has_history && context.keyspace.iter().all(Db::is_empty)
     }
 
+    /// The version of the Redis that this server follows. Some of its commands have another effect than a client's.
+    pub(super) fn origin(&self, context: &SaveContext<'_>) -> Option<(u64, u64)> {
+        let version = self.redis_of_snapshot();
+        version.filter(|_| context.replication.is_replica())
+    }
+
     /// Starts the save. Returns a text for the server's log that says who writes it: a child or the event loop.
     fn try_start(
         &mut self,
@@ -169,6 +175,7 @@ impl PersistenceState {
             _ => context.snapshot_options(),
         };
         options.is_emptied = self.is_emptied(context);
+        options.origin = self.origin(context);
         options.backlog = match save.purpose {
             SaveKind::Base => context.replication.save_backlog(),
             SaveKind::Snapshot => context.replication.save_backlog_for_replicas(),
@@ -204,6 +211,7 @@ impl PersistenceState {
             format: wanted.target.format,
             listpacks: wanted.target.listpacks,
             parts: wanted.parts,
+            origin: self.origin(context),
             backlog: context.replication.save_backlog_for_replicas(),
             ..context.snapshot_options()
         };

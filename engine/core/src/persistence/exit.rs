@@ -137,6 +137,11 @@ fn close_aof(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, 
 
     flush_propagation(ctx);
     describe_heartbeats(ctx);
+    // The next start would not know that an erasure waits for the replicas.
+    if ctx.server.persistence.erases_backlog() {
+        ctx.server.persistence.keep_backlog(0, ctx.config);
+    }
+
     let line = "Calling fsync() on the AOF file.";
     ctx.host.log(log_event::AOF_CLOSING, line);
     if let Err(error) = ctx.server.persistence.close(ctx.now) {

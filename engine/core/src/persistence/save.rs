@@ -136,6 +136,7 @@ impl SaveContext<'_> {
             backlog: SavedBacklog::default(),
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,
+            origin: None,
             mark: None,
             cold: None,
             key_names: if self.config.logging.hide_user_data_from_log {
@@ -244,6 +245,7 @@ impl PersistenceState {
 
         let mut options = context.snapshot_options();
         options.is_emptied = self.is_emptied(context);
+        options.origin = self.origin(context);
         self.mark_file(&save, &mut options, context);
         self.report_format(context, options.format);
         let mut reporter = BlockingReporter(context.host);

@@ -61,6 +61,8 @@ pub(super) struct SnapshotOptions {
     pub(super) marker: Option<String>,
     /// The file has no keys because clients have deleted them. A start must not take that for a loss of the data.
     pub(super) is_emptied: bool,
+    /// The version of the Redis whose commands follow this snapshot, if it is that of a replica.
+    pub(super) origin: Option<(u64, u64)>,
     /// How the file relates to the other copy of the dataset in its directory.
     pub(super) mark: Option<Mark>,
     /// The format of an RDB file. What it cannot store is left out.
@@ -416,6 +418,9 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
         if position.has_own_changes {
             fields.push(("repl-own-changes", "1".to_owned()));
         }
+    }
+    if let Some((major, minor)) = options.origin {
+        fields.push(("repl-redis-ver", format!("{major}.{minor}")));
     }
     if !options.ancestors.is_empty() {
         fields.push(("repl-ancestors", options.ancestors.to_string()));

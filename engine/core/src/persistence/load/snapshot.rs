@@ -292,7 +292,9 @@ fn read_aux_field(
             let db = number().and_then(|db| u32::try_from(db).ok());
             position.db = db.filter(|db| (*db as usize) < server.keyspace.count());
         }
-        b"redis-ver" => server.persistence.load.redis_of_snapshot = redis_version(value),
+        b"redis-ver" | b"repl-redis-ver" => {
+            server.persistence.load.redis_of_snapshot = redis_version(value);
+        }
         b"valkey-ver" => server.persistence.load.redis_of_snapshot = None,
         b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}

@@ -421,7 +421,8 @@ fn delete_documents(
     spared: u64,
     propagate: fn(&mut Ctx<'_>, &[&[u8]]),
 ) {
-    let doomed = index.all_docs().iter().zip(spared..index.all_docs().len());
+    let docs = index.deletable_docs();
+    let doomed = docs.iter().zip(spared..docs.len());
     for document in doomed.filter_map(|(doc, _)| index.document(doc)) {
         let key = ctx.keyspace.key(document.key);
         if ctx.keyspace.db(DB).remove(&key) {

@@ -366,10 +366,13 @@ fn field_of<'s>(
 
 /// The node for FILTER or GEOFILTER.
 fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Result<Node, String> {
-    let found = match condition {
-        Condition::Circle(..) => field_of(schema, name, "GEO", "GEOFILTER")?,
-        _ => field_of(schema, name, "NUMERIC", "FILTER")?,
+    let (kind, option) = match condition {
+        Condition::Circle(..) => ("GEO", "GEOFILTER"),
+        _ => ("NUMERIC", "FILTER"),
     };
-    let indexed = found.1.is_indexed.then_some(found);
-    Ok(Test::of_field(indexed, condition.clone()).into())
+    let (field, definition) = field_of(schema, name, kind, option)?;
+    if !definition.is_indexed {
+        return Err(bad(option, "Field has NOINDEX"));
+    }
+    Ok(Test::of_field(field, condition.clone()).into())
 }

@@ -147,18 +147,19 @@ impl<'q> Parser<'q> {
     }
 
     /// The field that `name` means, with its position. It must be of the type that the schema calls
-    /// `kind`. `None` if the field can match nothing, because it has NOINDEX.
+    /// `kind`, and must be indexed.
     pub(super) fn field(
         &self,
         name: Token<'_>,
         kind: Option<&str>,
-    ) -> Result<Option<(usize, &'q Field)>, String> {
+    ) -> Result<(usize, &'q Field), String> {
         let problem = match (self.reading.schema.field(&unescape(name.text)), kind) {
             (None, _) => "Unknown field".to_owned(),
             (Some((_, field)), Some(kind)) if kind != field.kind.name() => {
                 format!("Expected a {kind} field")
             }
-            (found, _) => return Ok(found.filter(|(_, field)| field.is_indexed)),
+            (Some(found), _) if found.1.is_indexed => return Ok(found),
+            (Some(_), _) => "Field has NOINDEX".to_owned(),
         };
         Err(name.error(&problem))
     }
@@ -429,8 +430,7 @@ impl<'q> Parser<'q> {
 
         let mut fields: TextFields = 0;
         for name in names {
-            let found = self.field(name, Some("TEXT"))?;
-            fields |= found.map_or(0, |(_, field)| field.text_bit());
+            fields |= self.field(name, Some("TEXT"))?.1.text_bit();
         }
 
         // Parse the text with these fields as its scope. A nested `@field:` can only narrow it.
@@ -458,7 +458,7 @@ impl<'q> Parser<'q> {
         let name = self.take(&[Kind::Field])?;
         self.require(b')')?;
         match self.field(name, None)? {
-            Some((field, found)) if found.indexes_missing => Ok(Test::Missing { field }),
+            (field, found) if found.indexes_missing => Ok(Test::Missing { field }),
             _ => Err(format!(
                 "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
                 utf8_lossy(name.text)

@@ -87,12 +87,7 @@ impl<'q> Parser<'q> {
             }
         }
 
-        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
-            return Ok(Query {
-                root: Test::Nothing.into(),
-                knn: None,
-            });
-        };
+        let (field, found) = self.field(name, Some("VECTOR"))?;
         let distance_as =
             distance_as.unwrap_or_else(|| [b"__", &found.name[..], b"_score"].concat());
         // Fail if a field or another distance has this name already.
@@ -141,9 +136,7 @@ impl<'q> Parser<'q> {
         }
 
         let radius = self.number(radius)?;
-        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
-            return Ok(Test::Nothing);
-        };
+        let (field, found) = self.field(name, Some("VECTOR"))?;
         let vector = self.vector(found, vector)?;
         if radius < 0.0 {
             return Err(format!(
@@ -156,7 +149,7 @@ impl<'q> Parser<'q> {
             radius,
             epsilon: None,
         };
-        Ok(Test::of_field(Some((field, found)), condition))
+        Ok(Test::of_field(field, condition))
     }
 
     /// Takes the attributes that belong to a range of vectors out of the list. Returns the epsilon.
