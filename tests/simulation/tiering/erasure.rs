@@ -26,7 +26,7 @@ fn erase_during(rig: &mut Rig, mut meanwhile: impl FnMut(&mut Rig)) -> String {
     rig.until("aof_rewrite_in_progress", 0);
     assert!(rig.ask("BGREWRITEAOF").text().ends_with("started"));
     for _ in 0..5_000 {
-        if rig.metric("aof_rewrite_in_progress") == 0 {
+        if rig.metric("aof_rewrite_in_progress") == 0 && status(rig) != "waiting" {
             return status(rig);
         }
         meanwhile(rig);

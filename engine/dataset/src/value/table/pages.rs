@@ -33,6 +33,8 @@ const DIRECTORY_BYTES: usize = size_of::<(u64, HashRange)>() * 3 / 2 + Page::MEM
 const BUCKET_SHARE_BYTES: usize = 2;
 /// One call of a scan needs pages of about this many bytes at most, whatever its COUNT is.
 const SCAN_BYTES_MAX: usize = 1 << 20;
+/// The low bits of a position, which the cursor of a scan has no room for. Positions that differ only in them are scanned together.
+const SCAN_GRAIN: u64 = (1 << 32) - 1;
 const IS_COLD: &str = "the page of this element is cold: the row of the command must name it";
 
 /// The positions whose elements have a page.
@@ -207,15 +209,21 @@ impl Table {
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> u64 {
         let position = cursor.reverse_bits();
+        let grain_end = position | SCAN_GRAIN;
+        let mut in_grain = pages
+            .from(position)
+            .take_while(|(first, _)| *first <= grain_end);
+        if in_grain.any(|(_, range)| range.is_cold) {
+            assert!(cursor != 0, "{IS_COLD}");
+            return cursor;
+        }
+
         let last = match pages.from(position).next() {
-            Some((first, range)) if first <= position && range.is_cold => {
-                assert!(cursor != 0, "{IS_COLD}");
-                return cursor;
-            }
             Some((first, range)) if first <= position => range.last,
             Some((first, _)) => first - 1,
             None => u64::MAX,
         };
+        let last = (last & !SCAN_GRAIN).saturating_sub(1).max(grain_end);
 
         self.visit_bucket(position, last, visit)
             .wrapping_add(1)
@@ -250,7 +258,7 @@ impl Table {
                 break;
             }
         }
-        self.page_in_positions(first, last, from);
+        self.page_in_positions(first, last.max(first | SCAN_GRAIN), from);
     }
 
     /// Pages in the cold ranges that overlap the positions from `first` to `last`.
