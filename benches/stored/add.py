@@ -16,8 +16,8 @@ from pathlib import Path
 SCRIPT = "return(redis.call('INCRBY',KEYS[1],2))"
 KEYS = ["SET name ann", "SET session token EX 86400", "RPUSH jobs a b", "HSET user age 30", "SELECT 2", "ZADD scores 1 ann"]
 TRAFFIC = [
-    "ZINCRBY scores 2 bob", "SELECT 0", "GET name", "GET missing", "LPOP jobs", "MULTI", "RPUSH jobs c", "HINCRBY user age 1", "EXEC",
-    f"EVAL {SCRIPT} 1 visits", "SET lock held PX 1", "BLPOP nothing 0.01", "GET lock", "SADD tags red",
+    "ZINCRBY scores 2 bob", "SELECT 0", "GET name", "GET missing", "LPOP jobs", "MULTI", "RPUSH jobs c", "HINCRBY user age 1",
+    "EXEC", f"EVAL {SCRIPT} 1 visits", "SET lock held PX 1", "BLPOP nothing 0.01", "GET lock", "SADD tags red",
 ]
 QUESTIONS = [
     "DBSIZE", "MGET name session visits lock", "LRANGE jobs 0 -1", "HGETALL user", "SMEMBERS tags", "PERSIST session",

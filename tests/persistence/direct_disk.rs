@@ -224,14 +224,14 @@ fn a_hole_before_later_writes_stops_the_start_and_the_advice_works() -> Result<(
 }
 
 fn a_changed_length_does_not_pass_for_a_torn_write() -> Result<()> {
-    // Only the footer can show it.
+    // Without checksums, only the footer can show that two digits have changed.
     let server = on_disk("direct")?.option("aof-checksum", "no").start()?;
     server
         .client()?
         .call(&["SET", "page", &"x".repeat(10_000)])?;
     write_orders(&server)?;
     let dir = server.into_dir();
-    damage(&dir, b"$10000", |length| length[1] = b'9')?;
+    damage(&dir, b"$10000", |length| length[1..3].fill(b'9'))?;
 
     let (said, is_done) = check(&["--fix", "--yes"], dir.path())?;
     ensure!(!is_done && said.contains("a confirmed write"), "{said}");

@@ -19,7 +19,8 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The bytes of a record's object if the owner of the store counts it as large, and else 0. It must cost O(1).
 pub type Weigh<T> = fn(EntryRef<'_, T>) -> usize;
 
-#[expect(
+#[allow(
+    clippy::allow_attributes,
     clippy::disallowed_types,
     reason = "the keys are seeded hashes, and the map is never iterated"
 )]

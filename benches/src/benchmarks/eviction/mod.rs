@@ -169,11 +169,7 @@ const SPEED: &str = "speed";
 /// Measures in three passes: the memory that the keys need without a limit, the highest rate of
 /// each server, and then each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
-    ensure!(
-        values_of(&round.params, "live").is_empty() || values_of(&round.params, "flush") == ["yes"],
-        "live= {TAKEOVER}. If nothing else uses that server, add flush=yes"
-    );
-
+    let live = running_servers(round)?;
     let traces = load_reads(round)?;
     let trace_of = |scenario: &Scenario| {
         traces
@@ -191,8 +187,7 @@ fn round(round: &mut Round) -> Result<()> {
 
     let first = &applications[&round.scenarios()[0]];
     put_recording(round, first);
-    let live = values_of(&round.params, "live").iter();
-    round.systems.extend(live.map(|text| running_server(text)));
+    round.systems.extend(live);
     let contenders = contenders_for(round, first)?;
 
     round.measure_each(|trial, row| {
@@ -279,6 +274,16 @@ fn round(round: &mut Round) -> Result<()> {
         )
     });
     Ok(())
+}
+
+/// The servers that `live=` names. It fails without the consent to empty them.
+fn running_servers(round: &Round) -> Result<Vec<System>> {
+    let live = values_of(&round.params, "live");
+    ensure!(
+        live.is_empty() || values_of(&round.params, "flush") == ["yes"],
+        "live= {TAKEOVER}. If nothing else uses that server, add flush=yes"
+    );
+    Ok(live.iter().map(|text| running_server(text)).collect())
 }
 
 /// Adds what the screen shows of the recorded server, if the `application` comes from a recording.

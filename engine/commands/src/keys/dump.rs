@@ -120,8 +120,8 @@ fn room_beside_large_buffers(ctx: &mut Ctx<'_>) -> Option<u64> {
     let reserve = available / 8;
     let buffers = ctx.transient_memory() + ctx.reply.buf.len() as u64;
     let are_large = available > 0 && buffers > reserve;
-    let room = || (available - reserve).saturating_sub(ctx.host.used_memory());
-    are_large.then(|| room().max(SMALL_VALUE_BYTES))
+    let room = are_large.then(|| (available - reserve).saturating_sub(ctx.host.used_memory()));
+    room.map(|room| room.max(SMALL_VALUE_BYTES))
 }
 
 #[derive(Clone, Copy, Debug, Default)]

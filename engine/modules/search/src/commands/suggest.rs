@@ -94,7 +94,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         if score != 0.0 && Suggestions::accepts(text) {
             suggestions.set(text, new, payload);
-        } else if !is_replayed && !(increments && suggestions.get(text).is_some()) {
+        } else if !is_replayed && (!increments || suggestions.get(text).is_none()) {
             return Err(NOT_STORABLE);
         }
         Ok(suggestions.len())

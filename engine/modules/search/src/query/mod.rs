@@ -20,7 +20,7 @@ pub(crate) use parser::{has_vectors, parse};
 pub(crate) use ranges::metres_in;
 pub(crate) use vectors::{Reach, Similarity};
 
-use crate::schema::{Field, Schema};
+use crate::schema::Schema;
 use crate::text::Language;
 use dovetail_seam::index::{Condition, Pattern, TextFields};
 
