@@ -11,6 +11,7 @@ mod last_file;
 
 use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
+    SECTOR_BYTES,
 };
 use super::names::BaseFormat;
 use super::write::is_optional;
@@ -485,7 +486,9 @@ impl Reader {
             Err(AofError::Corrupt { reason, .. }) => {
                 !matches!(reason, ChecksumError::Line | ChecksumError::Chain)
             }
-            Err(AofError::Format { .. }) => self.checker.is_announced || self.has_line_ahead(),
+            Err(AofError::Format { .. }) => {
+                self.checker.is_announced || self.has_line_ahead() || self.line_may_follow()
+            }
         };
         if is_in_batch {
             self.verified_cut
@@ -500,6 +503,12 @@ impl Reader {
         let open_arg = matches!(self.stage, Stage::Argument(..)).then(|| self.at - self.start);
         self.checker
             .contains_checksum(rest, self.offset(), open_arg)
+    }
+
+    /// Whether the checksum line of a batch that was too short to be announced may be among the bytes that have not arrived.
+    fn line_may_follow(&self) -> bool {
+        let arrived = self.base + self.filled as u64;
+        arrived < self.file_len && arrived - self.checker.since < 2 * SECTOR_BYTES as u64
     }
 
     /// The number of checksum lines that have been read and verified.
