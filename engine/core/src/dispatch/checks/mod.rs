@@ -56,6 +56,7 @@ use crate::replication::{
     FailoverPhase, ReplicationId, ReplicationRestriction, awaits_members, check_publisher,
     is_busy_notice, no_quorum_error,
 };
+use crate::stats::Counter;
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
@@ -331,6 +332,7 @@ fn check_operator(ctx: &mut ServerCtx<'_>, command: CommandId) -> Result<(), Cmd
         ctx.session().clear_flags(SessionFlags::OPERATOR);
         return Ok(());
     }
+    ctx.server.stats.add(Counter::RejectedConnections, 1);
     ctx.server.clients.close_after_reply(ctx.conn);
     Err(CmdError::fixed(
         "ERR max number of clients reached. This connection is for operators: it can use commands such as INFO, \
