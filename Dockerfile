@@ -1,6 +1,6 @@
 # Dovetail with the conventions of the official images of Redis and Valkey: docker build -t dovetail .
 # server/packaging/README.md describes how to use it.
-ARG RUST=rust:1.95.0-bookworm
+ARG RUST=rust:1.100.1-bookworm
 ARG BASE=debian:12-slim
 
 FROM $RUST AS build

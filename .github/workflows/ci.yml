@@ -23,9 +23,6 @@ jobs:
           persist-credentials: false
       - name: Install the compiler that rust-toolchain.toml names
         run: rustup toolchain install
-      # The suites with AddressSanitizer need it.
-      - name: Install a nightly compiler
-        run: rustup toolchain install nightly --profile minimal
       # Redis 8.8 (the oracle of the differential tests), mdBook and the linters come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4
@@ -34,7 +31,7 @@ jobs:
             ~/.cargo/registry
             target/ci
             target/debug
-            target/nightly
+            target/asan
           key: ci-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
       - name: Run all suites, as root for those with cgroups, loop devices and network cuts
         run: sudo env "HOME=$HOME" "PATH=$PATH" DOVETAIL_REQUIRE_ALL=1 .ci/run

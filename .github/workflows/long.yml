@@ -49,7 +49,7 @@ jobs:
           fetch-depth: 0
       - run: apt-get update && apt-get install --yes btrfs-progs e2fsprogs iproute2 npm procps python3-pip python3-venv valgrind xfsprogs
       - run: rustup toolchain install
-      - name: Install a nightly compiler, for AddressSanitizer and Miri
+      - name: Install a nightly compiler, for Miri
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - uses: mamba-org/setup-micromamba@v2
       # A cgroup that has processes cannot pass a controller on, so the container's processes move one level down.

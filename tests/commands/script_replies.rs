@@ -7,7 +7,7 @@ use dovetail_tests::value::escape;
 use dovetail_tests::{Setup, one_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The parts of strings, as Lua source. They look like parts of the protocol, or are not valid UTF-8.
 const PIECES: &[&str] = &[

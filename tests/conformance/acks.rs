@@ -5,7 +5,7 @@ use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 use dovetail_tests::setup::by_depth;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 /// The largest number of copies that is tried, and the number of replicas.

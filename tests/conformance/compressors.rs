@@ -5,7 +5,7 @@ use dovetail_seam::error::ErrorKind;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::until;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::task::Poll;
 
 /// Tests the `Compressor` of a `CompressorEntry`: `compressor!(lz4: LZ4);`.

@@ -12,7 +12,7 @@ use dovetail_tests::value::shown;
 use dovetail_tests::{Setup, Value, each_poller, one_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Rules of users who may do nothing, only read, only write, or both, with the key or channel `1` and those that
 /// generated commands use.

@@ -18,7 +18,7 @@ use dovetail_tests::setup::is_long;
 use dovetail_tests::value::shown;
 use dovetail_tests::{Setup, Value, one_poller};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of connections that are open at a time, besides the operator's.
 const CONNECTIONS: usize = 5;

@@ -9,7 +9,7 @@ use dovetail_tests::value::{Value, escape, request};
 use dovetail_tests::{Client, Setup, each_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Sends bytes, closes the sending direction, and reads until the server closes the connection.
 fn answer(client: &mut Client, bytes: &[u8]) -> Result<Vec<u8>> {

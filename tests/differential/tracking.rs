@@ -10,7 +10,7 @@ use dovetail_tests::value::{Value, shown};
 use dovetail_tests::{Client, Setup, each_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of requests in a run.
 const REQUESTS: usize = 1_500;

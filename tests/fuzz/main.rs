@@ -17,7 +17,7 @@ use dovetail_tests::value::{Value, escape, request};
 use dovetail_tests::{Client, Server, Setup, each_poller};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The duration of the test per poller. The number of streams depends on the speed of the machine, their
 /// content only on the seed.

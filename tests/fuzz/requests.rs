@@ -5,7 +5,7 @@ use dovetail_engine::command::Group;
 use dovetail_engine::command::docs::arguments_of;
 use dovetail_engine::command::docs::syntax::{Argument, Kind};
 use dovetail_engine::command::table::Row;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// A request has at most about this many bytes for each element of a large collection.

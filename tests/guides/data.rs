@@ -12,7 +12,7 @@ use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{Contents, await_no_child, contents, ensure_same};
 use dovetail_tests::{Address, Client, Value, until};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::machine::Machine;
 

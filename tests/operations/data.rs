@@ -5,7 +5,7 @@
 use anyhow::Result;
 use dovetail_tests::dataset::FAR_DEADLINE;
 use dovetail_tests::{Client, Value};
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 

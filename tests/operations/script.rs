@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::data;
 use crate::layout::{Layout, Member, Name, Persistence, Settings};

@@ -12,7 +12,7 @@ use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::{Client, Launch, Setup, one_poller};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::truncated_log;
 use dovetail_tests::dataset::{COMPRESSIBLE, FAR_DEADLINE, change, fill};

@@ -15,7 +15,7 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Launch, Server};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of writing clients.
 const WRITERS: u64 = 4;

@@ -24,7 +24,7 @@ use dovetail_tests::setup::checker;
 use dovetail_tests::{Client, Launch, Server};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::checkpoints::{checkpoint, kill};
 

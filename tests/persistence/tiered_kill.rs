@@ -10,7 +10,7 @@ use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::{ShortError, by_depth, is_long};
 use dovetail_tests::{Client, Server, until};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of keys. Their values take twice as much memory as the server may use.
 const KEYS: usize = 1_000;

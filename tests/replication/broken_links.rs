@@ -11,7 +11,7 @@ use dovetail_tests::replicas::{
 use dovetail_tests::setup::{Setup, by_depth, is_long};
 use dovetail_tests::{Launch, Server, one_poller, until};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use dovetail_tests::load::Load;
 

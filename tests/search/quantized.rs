@@ -6,7 +6,7 @@ use dovetail_tests::generate::words;
 use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::{Client, Setup, one_poller};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::vectors::{create, floats, search, with_vector};
 use crate::{await_index, named};

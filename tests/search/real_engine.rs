@@ -14,7 +14,7 @@ use dovetail_tests::value::shown;
 use dovetail_tests::{Launch, Server, Value};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::{await_index, named};
 

@@ -7,7 +7,7 @@ use dovetail_tests::replicas::{await_replication, quick_replication, replicate_f
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::await_index;
 

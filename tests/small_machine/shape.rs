@@ -8,7 +8,7 @@ use dovetail_tests::value::{request, write_request};
 use dovetail_tests::{Client, Value};
 use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::group::{run, run_all};
 use crate::types::{Element, SmallWrite, Type};

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dovetail_tests::Client;
 use dovetail_tests::value::request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Together, they exceed the 512 MB above which a snapshot does not fork.
 pub(crate) const DOCUMENTS: usize = 56_000;

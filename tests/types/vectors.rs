@@ -8,7 +8,7 @@ use dovetail_tests::generate::{Command, words};
 use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::{Client, Setup, Value, one_poller};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 one_poller! {
     payloads_of_redis_hold_what_the_same_commands_build,

@@ -1,6 +1,6 @@
 //! `cargo x macos`: links the programs for macOS on Linux. That finds missing functions and types, but runs nothing.
 //!
-//! The compiler and its library for macOS come from conda-forge. Zig compiles the C code and links, because it needs
+//! The standard library for macOS comes from rustup. Zig compiles the C code and links, because it needs
 //! no SDK from Apple.
 
 use std::env;
@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use crate::programs::renew;
-use crate::setup::{conda_install_rust, pip_install};
+use crate::setup::pip_install;
 use crate::workspace::{Workspace, program, run_visibly};
 
 const TARGET: &str = "aarch64-apple-darwin";
@@ -24,12 +24,6 @@ const PROGRAMS: &[&str] = &[
     "dovetail-simulator",
 ];
 
-/// conda-forge has no library for macOS in the version that `rust-toolchain.toml` names.
-const RUST: &[&str] = &[
-    "rust=1.96.0",
-    "rust-std-aarch64-apple-darwin=1.96.0",
-    "rust-std-x86_64-unknown-linux-gnu=1.96.0",
-];
 const ZIG: &[&str] = &["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
 
 /// How a Mach-O program for arm64 begins: magic number, CPU type, CPU subtype, file type.
@@ -37,14 +31,12 @@ const MACH_O_HEADER: [u32; 4] = [0xfeed_facf, 0x0100_000c, 0, 2];
 
 pub(crate) fn link(workspace: &Workspace) -> Result<()> {
     let folder = workspace.target.join("macos");
-    let rust = folder.join("rust");
     let zig = folder.join("zig");
-    renew(&rust, RUST, "", conda_install_rust)
-        .context("Rust for macOS, which needs `micromamba`")?;
+    run_visibly(program("rustup", "target add").arg(TARGET))?;
     renew(&zig, ZIG, "", pip_install).context("Zig")?;
 
     let inherited = env::var_os("PATH").unwrap_or_default();
-    let own = [rust.join("bin"), zig.join("bin"), zig.join("ziglang")];
+    let own = [zig.join("bin"), zig.join("ziglang")];
     let path = env::join_paths(own.into_iter().chain(env::split_paths(&inherited)))?;
 
     let build = folder.join("build");
@@ -54,11 +46,7 @@ pub(crate) fn link(workspace: &Workspace) -> Result<()> {
     for name in PROGRAMS {
         cargo.args(["--bin", name]);
     }
-    cargo
-        .current_dir(&workspace.root)
-        .env("PATH", path)
-        .env("CARGO", rust.join("bin/cargo"))
-        .env("RUSTC", rust.join("bin/rustc"));
+    cargo.current_dir(&workspace.root).env("PATH", path);
     run_visibly(&mut cargo)?;
 
     for name in PROGRAMS {

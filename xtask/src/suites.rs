@@ -17,8 +17,7 @@ pub(crate) enum Program {
     Xtask,
     /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
     XtaskAsDebianRoot,
-    /// A nightly cargo that builds with AddressSanitizer. Without a nightly toolchain, the suite is
-    /// not run.
+    /// A cargo that builds with AddressSanitizer.
     Sanitizer,
     /// The sanitizer without its check for memory leaks.
     LeakySanitizer,

@@ -263,14 +263,19 @@ impl<'a> Runner<'a> {
             | Program::CargoWithCgroups
             | Program::CargoWithFuse => cargo(),
             Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
-            Program::Sanitizer => self.nightly("-Zsanitizer=address"),
+            Program::Sanitizer => self.sanitizer(),
             Program::LeakySanitizer => {
-                let mut command = self.nightly("-Zsanitizer=address");
+                let mut command = self.sanitizer();
                 command.env("ASAN_OPTIONS", "detect_leaks=0");
                 command
             }
             Program::Miri => {
-                let mut command = self.nightly("");
+                let mut command = Command::new("rustup");
+                command.args(["run", "nightly", "cargo"]);
+                for name in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTC"] {
+                    command.env_remove(name);
+                }
+                command.env("CARGO_TARGET_DIR", self.workspace.target.join("miri"));
                 command.env("MIRIFLAGS", "-Zmiri-env-forward=DOVETAIL_DEPTH");
                 command
             }
@@ -308,23 +313,20 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// A nightly cargo with these compiler flags. It has its own target folder, so that it does not
+    /// A cargo that builds with AddressSanitizer. It has its own target folder, so that it does not
     /// replace the builds of the other suites.
-    fn nightly(&self, flags: &str) -> Command {
-        let mut command = Command::new("rustup");
-        command.args(["run", "nightly", "cargo"]);
-        command
-            .env_remove("RUSTUP_TOOLCHAIN")
-            .env_remove("CARGO")
-            .env_remove("RUSTC");
-        command.env("CARGO_TARGET_DIR", self.workspace.target.join("nightly"));
-        command.env("RUSTFLAGS", flags);
+    fn sanitizer(&self) -> Command {
+        let mut command = cargo();
+        command.env("CARGO_TARGET_DIR", self.workspace.target.join("asan"));
+        // The stable compiler comes with the sanitizer, but calls its flag unstable.
+        command.env("RUSTC_BOOTSTRAP", "1");
+        command.env("RUSTFLAGS", "-Zsanitizer=address");
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
         if !self.is_long {
             // The suites `full-depth` and `tools` run all cases of the random tests. With a sanitizer, each takes ten times as long.
             command.env("PROPTEST_CASES", "16");
         }
-        self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));
+        self.lend_jemalloc(&mut command, &format!("asan/{}/debug", self.host));
         command
     }
 }
@@ -375,28 +377,19 @@ fn is_writable(file: &str) -> bool {
 
 /// What a program needs and this machine does not have.
 fn missing(program: Program) -> Option<String> {
-    let component = match program {
-        Program::Cargo | Program::Xtask => return None,
-        Program::CargoAsRoot => return (!may_mount()).then(|| "no right to mount".to_string()),
-        Program::CargoWithCgroups => return missing_for_cgroups().map(str::to_string),
-        Program::CargoWithFuse => return missing_for_fuse().map(str::to_string),
-        Program::XtaskAsDebianRoot => return client_suites::missing().map(str::to_string),
-        Program::Sanitizer | Program::LeakySanitizer => "rust-std",
-        Program::Miri => "miri",
+    let lacking = match program {
+        Program::Cargo | Program::Xtask | Program::Sanitizer | Program::LeakySanitizer => None,
+        Program::CargoAsRoot => (!may_mount()).then_some("no right to mount"),
+        Program::CargoWithCgroups => missing_for_cgroups(),
+        Program::CargoWithFuse => missing_for_fuse(),
+        Program::XtaskAsDebianRoot => client_suites::missing(),
+        Program::Miri => (!has_miri()).then_some("no nightly toolchain with Miri"),
     };
-    if !is_installed("rustup") {
-        return Some("no rustup, so no nightly toolchain".to_string());
-    }
-    let listed = |words: &[&str]| output_of(Command::new("rustup").args(words)).unwrap_or_default();
-    if !listed(&["toolchain", "list"])
-        .lines()
-        .any(|line| line.starts_with("nightly"))
-    {
-        return Some("no nightly toolchain".to_string());
-    }
-    let components = listed(&["component", "list", "--installed", "--toolchain", "nightly"]);
-    let has_it = components.lines().any(|line| line.starts_with(component));
-    (!has_it).then(|| format!("the nightly toolchain has no {component}"))
+    lacking.map(str::to_string)
+}
+
+fn has_miri() -> bool {
+    output_of(&mut program("rustup", "run nightly cargo miri --version")).is_ok()
 }
 
 /// Waits for a command to end. Kills it at the time `limit` and returns `None`.

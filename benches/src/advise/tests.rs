@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use dovetail_base::DbIndex;
 use dovetail_engine::core::{KeyAccess, KeyUse};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::cache::{Cache, Directive};

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
 use crate::load::{Client, Worker};

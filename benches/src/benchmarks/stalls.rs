@@ -10,7 +10,7 @@ use std::{fs, panic, thread};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::common::{BYTES, CORES, KEYS, chosen};
 use crate::load::documents::{array, nested, numbered};

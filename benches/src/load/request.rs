@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail, ensure};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng as _};
+use rand::{RngExt, SeedableRng as _};
 
 use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
 use super::sizes::ValueSizes;

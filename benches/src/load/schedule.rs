@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::generator::Outcome;
 use crate::measure::{Latencies, ThreadClock};

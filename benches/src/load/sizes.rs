@@ -1,6 +1,6 @@
 //! The sizes of the values that a load writes: one size, or a range such as `100..4k`.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::parameters::{Scenario, range, rounded_down};
 
@@ -31,7 +31,7 @@ impl ValueSizes {
         self.least.midpoint(self.most)
     }
 
-    pub(super) fn draw(self, rng: &mut impl Rng) -> usize {
+    pub(super) fn draw(self, rng: &mut impl RngExt) -> usize {
         rng.random_range(self.least..=self.most)
     }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::client::Client;
 use super::keys::Zipf;

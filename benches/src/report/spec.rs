@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::blocks::Block;
 use super::chart::{Axis, Chart, Series, WIDE, plain};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::builder::Builder;
 use super::{Sample, Trace};

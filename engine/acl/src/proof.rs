@@ -4,7 +4,7 @@
 //! keeps of a user's password. Its message is the role, and then each field of the [`Challenge`] after its length.
 
 use super::user::{Hash, User, hash};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 /// The node that makes a proof. The two proofs differ, so that one cannot be sent back as the other.

@@ -2,7 +2,7 @@
 //! repeated.
 
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng as _, SeedableRng};
 
 /// A small fast generator; equal seeds give equal sequences.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 // The libraries of the programs in Go. Those of the guide are not in this folder, so `go mod tidy` would remove Redigo.
 module failover
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/FZambia/sentinel v1.1.1

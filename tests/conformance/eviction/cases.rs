@@ -5,7 +5,7 @@ use super::traces;
 use dovetail_seam::eviction::{Locator, PolicyEntry, PolicyMemory, Scope};
 use dovetail_tests::setup::{by_depth, is_long};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::HashSet;
 
 /// The allowed average number of steps per victim, and the number that each hit may add, because a policy

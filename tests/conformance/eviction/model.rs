@@ -5,7 +5,7 @@ use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicySettings, Scope,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
 

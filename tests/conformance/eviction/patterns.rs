@@ -2,7 +2,7 @@
 
 use super::traces::scanned;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The size of the cache. Most keys take one byte.
 pub(super) const CAPACITY: u64 = 200;

@@ -1,7 +1,7 @@
 //! Generates typical sequences of cache accesses from seeds.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Accesses some keys far more often than others.
 pub(super) fn skewed(len: usize, seed: u64) -> Vec<u64> {

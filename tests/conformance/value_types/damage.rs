@@ -10,7 +10,7 @@ use dovetail_seam::value_type::{ModuleId, ModuleItem};
 use dovetail_tests::setup::{by_depth, is_long};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Integers at which checks of sizes tend to be wrong.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use dovetail_engine::command::Group;
 use dovetail_engine::command::docs::syntax::{Argument, Kind};
 use dovetail_engine::command::table::Row;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

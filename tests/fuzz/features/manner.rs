@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dovetail_tests::value::write_request;
 use dovetail_tests::{Client, Server, Value};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use std::fmt;

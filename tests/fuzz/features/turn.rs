@@ -15,7 +15,7 @@ use dovetail_tests::Client;
 use dovetail_tests::dataset::library;
 use dovetail_tests::setup::is_long;
 use dovetail_tests::value::shown;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -7,7 +7,7 @@ use dovetail_engine::command::docs::syntax::{Argument, Kind};
 use dovetail_engine::command::table::Row;
 use dovetail_tests::dataset::library;
 use dovetail_tests::{Client, Value};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use std::sync::LazyLock;

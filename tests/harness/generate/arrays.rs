@@ -1,6 +1,6 @@
 //! Templates for arrays, which Redis has since 8.8.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -1,6 +1,6 @@
 //! Templates for bitmaps, and the words for their slots.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

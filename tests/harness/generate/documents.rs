@@ -3,7 +3,7 @@
 //! The order of the names of an object differs between servers after a name was removed. So the rows of
 //! [`Json`] that remove a name also delete the key afterwards.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 

@@ -2,7 +2,7 @@
 
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump_functions;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -1,7 +1,7 @@
 //! Words for the slots of collection templates: few elements, so that commands use the same ones; scores at
 //! limits; and counts around the thresholds at which encodings change.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -32,7 +32,7 @@ mod vocabulary;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use modules::{MODULE_TAG, RELAY};
 pub use rows::Family;

@@ -2,7 +2,7 @@
 //!
 //! All these keys have the same hash tag, so a node of a cluster accepts commands with several of them.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::rows::Family::{ModuleExtras, ModuleKeys, Suggestions};

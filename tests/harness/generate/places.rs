@@ -3,7 +3,7 @@
 //! All places are in one part of the world: at the date line and at the edges of the map, the oracle finds fewer. It
 //! prints numbers near 0 with fewer digits, so there are no such longitudes and latitudes.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

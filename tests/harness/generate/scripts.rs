@@ -1,6 +1,6 @@
 //! Generates random scripts for EVAL from expressions, library calls, commands and errors.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

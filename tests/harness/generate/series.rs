@@ -1,6 +1,6 @@
 //! Templates for time series, and the words for their slots.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::rows::Family::{ModuleExtras, Series};

@@ -1,6 +1,6 @@
 //! Templates for streams, and the words for their slots.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -1,7 +1,7 @@
 //! Templates of commands: words, slots `{k}`, choices `(a|b)`, optional parts `[a|b]`, repeats `<a|b>`, long
 //! repeats `^(a|b)`, and `;` between commands that must be sent together.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

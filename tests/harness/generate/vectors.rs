@@ -1,6 +1,6 @@
 //! Templates for vector sets.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::rows::Family::{ModuleExtras, Vectors};

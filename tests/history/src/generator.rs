@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::operation::{Action, KEYS, Operation, Outcome, Reply, Step};
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::layout::{Name, Persistence};
 use crate::script::Program;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use anyhow::Result;
 use dovetail_tests::{Client, Value};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::worker::{Model, compare, count_reply, number};
 

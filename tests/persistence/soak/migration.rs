@@ -7,7 +7,7 @@ use std::{slice, thread};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::Value;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::node::{End, Node, check_backup, field_of, lasting_port, wait_until};
 use super::round::Round;

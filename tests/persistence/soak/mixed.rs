@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 use anyhow::Result;
 use dovetail_tests::{Client, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 

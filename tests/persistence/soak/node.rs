@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::process::{TempDir, exit_code, tail};
 use dovetail_tests::setup::checker;
 use dovetail_tests::{Address, Client, Launch, Server, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::limits::Limits;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::Result;
 use dovetail_tests::{Client, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::worker::{Model, PIPELINE, compare, count_reply, element_reply, number};

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::proxy::{Direction, ProxyConditions, ProxyFault};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::node::{End, Node, Rewrite, check_backup, connect, wait_until};
 use super::round::{MB, Round};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use dovetail_tests::{Client, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::worker::{Model, PIPELINE, compare, count_reply, element_reply, expand, number, scan};

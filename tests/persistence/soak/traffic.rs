@@ -8,7 +8,7 @@ use std::{panic, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::{Address, Client, Server, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use super::documents::{Documents, Publisher};

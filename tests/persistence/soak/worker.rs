@@ -12,7 +12,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use dovetail_tests::value::request;
 use dovetail_tests::{Client, Value};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::documents::{WRITTEN_PER_COMMAND, document};
 use super::node::wait_until;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::value::escape;
 use dovetail_testkit::{Client, Value};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::server::Server;
 

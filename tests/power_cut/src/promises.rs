@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::lists::Lengths;
@@ -71,7 +71,7 @@ impl Promises {
         &self,
         recordings: &[Recording],
         count: usize,
-        random: &mut impl Rng,
+        random: &mut impl RngExt,
     ) -> Vec<Cut> {
         let flushes = recordings.iter().flat_map(Recording::flushes);
         let mut flushes = Vec::from_iter(flushes.filter(|moment| *moment > self.no_cut_before));

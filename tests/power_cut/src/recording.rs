@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::image::{Image, PAGE_BYTES};
 
@@ -39,7 +39,7 @@ impl Recording {
     }
 
     /// The contents after `cut`: all that was flushed, and a random choice of the later sectors.
-    pub(crate) fn after(&self, cut: Cut, sector_bytes: usize, random: &mut impl Rng) -> Image {
+    pub(crate) fn after(&self, cut: Cut, sector_bytes: usize, random: &mut impl RngExt) -> Image {
         let received = self.requests.iter();
         let received = received.take_while(|(moment, _)| *moment < cut.moment);
         let flushed_until = self.flushes().filter(|moment| *moment < cut.moment).last();

@@ -20,7 +20,7 @@ use dovetail_history::{Clients, Generator, Habits, Verdict, Workload, await_prim
 use dovetail_tests::own_network;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::deployment::{Deployment, NAME, Topology, ask};
 use self::libraries::{Library, Process};

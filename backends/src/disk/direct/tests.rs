@@ -6,7 +6,7 @@ use crate::disk::ChosenDisk;
 use crate::sys::aligned::ALIGNMENT;
 use crate::sys::eventfd::Waker;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 

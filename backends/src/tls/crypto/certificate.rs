@@ -53,7 +53,7 @@ impl<'a> Fields<'a> {
     }
 
     fn parse(der: &'a [u8]) -> Result<Self> {
-        let signed_part = AnyRef::from_der(der)?.sequence(|fields| {
+        let signed_part: Result<_> = AnyRef::from_der(der)?.sequence(|fields| {
             let signed_part: AnyRef<'_> = fields.decode()?;
             take_rest(fields)?;
             Ok(signed_part)
@@ -62,7 +62,7 @@ impl<'a> Fields<'a> {
     }
 
     fn read_signed(fields: &mut SliceReader<'a>) -> Result<Self> {
-        if fields.peek_tag()?.is_context_specific() {
+        if Tag::peek(fields)?.is_context_specific() {
             let _version = fields.tlv_bytes()?;
         }
         let serial = fields.decode()?;
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
         let _issuer = fields.tlv_bytes()?;
         let validity: AnyRef<'_> = fields.decode()?;
         let (valid_from, valid_until) =
-            validity.sequence(|dates| Ok((read_date(dates)?, read_date(dates)?)))?;
+            validity.sequence(|dates| Result::Ok((read_date(dates)?, read_date(dates)?)))?;
         Ok(Self {
             serial,
             valid_from,
@@ -124,12 +124,12 @@ const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
 /// The field with all extensions.
 const EXTENSIONS: Tag = Tag::ContextSpecific {
     constructed: true,
-    number: TagNumber::N3,
+    number: TagNumber(3),
 };
 /// An alternative name that is a URI.
 const URI: Tag = Tag::ContextSpecific {
     constructed: false,
-    number: TagNumber::N6,
+    number: TagNumber(6),
 };
 
 const fn is_text_of_bytes(tag: Tag) -> bool {

@@ -1,6 +1,6 @@
 //! Reads private keys: PKCS#8 with or without a password, PKCS#1 (RSA) and SEC1 (elliptic curves).
 
-use pkcs8::EncryptedPrivateKeyInfo;
+use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -38,7 +38,7 @@ pub(super) fn read_key(pem: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'sta
     let key =
         PrivateKeyDer::from_pem_slice(relabelled.as_bytes()).map_err(|_| damaged.to_owned())?;
     let encrypted =
-        EncryptedPrivateKeyInfo::try_from(key.secret_der()).map_err(|_| damaged.to_owned())?;
+        EncryptedPrivateKeyInfoRef::try_from(key.secret_der()).map_err(|_| damaged.to_owned())?;
 
     let plain = encrypted.decrypt(password).map_err(|_| {
         "its password is wrong, or its encryption is not supported. Supported is PBES2, for example with: openssl \

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::{NO_EVICTION, PolicyEntry, Scope, Touch};
 use dovetail_seam::parameters::ParameterValues;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::cache::Cache;
 use super::fifo::Fifo;

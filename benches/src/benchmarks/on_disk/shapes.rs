@@ -3,7 +3,7 @@
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 use crate::load::key_name;
 

@@ -4,7 +4,7 @@
 //! thousands of words, whose frequencies follow Zipf's law.
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::parameters::rounded_down;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_testkit::value::request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::deployment::TIMEOUT;
 use super::modes::{PROBE_PAUSE_MAX, THROUGHPUT, median_ms};

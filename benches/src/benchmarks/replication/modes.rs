@@ -11,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use dovetail_testkit::Value;
 use dovetail_testkit::value::request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::ack::{self, ACK};
 use super::deployment::{Deployment, TIMEOUT};

@@ -3,7 +3,7 @@
 use std::f64::consts::TAU;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use super::memtier::{Command, Load, Pattern, find};
 use crate::parameters::rounded_down;

@@ -12,7 +12,7 @@ use dovetail_backends::sys::file::bypass_cache;
 use dovetail_backends::sys::file_ring::{FileRing, Transfer, Transferable};
 use dovetail_testkit::process::TempDir;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use crate::load::Worker;
 use crate::measure::Latencies;

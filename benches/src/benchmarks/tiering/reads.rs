@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 use super::dataset::tiered;
 use super::disk::Disk;

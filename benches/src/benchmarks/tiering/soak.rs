@@ -12,7 +12,7 @@ use anyhow::Result;
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set};
 use super::reads::{HOT_FRACTION, WATCHED_KEYS, make_hot, start_hot_reader};

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dovetail_seam::index::Metric;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::file::VectorFile;
 use crate::parameters::Scenario;

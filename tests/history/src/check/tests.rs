@@ -1,7 +1,7 @@
 //! The checker accepts what a single server does, and refuses and explains each kind of anomaly.
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::model::{self, Keys};
