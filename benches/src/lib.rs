@@ -57,7 +57,6 @@ static ALLOCATOR: Counting = Counting;
 ///     Ok(dovetail_bench::main_with(Backends::default().with_ack_policy(mine)?))
 /// }
 /// ```
-#[must_use]
 pub fn main_with(backends: Backends) -> ExitCode {
     let ended = plugins::install(backends).and_then(|()| {
         let task = args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());

@@ -41,13 +41,11 @@ pub const UNOPTIMIZED_WARNING: &str = "WARNING: this is an unoptimized build, wh
 
 /// Runs the program with these arguments. The exit code is 0 after an orderly shutdown, and 1 if the server
 /// could not start or had to stop because of an error.
-#[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     main_with(arguments, Backends::default())
 }
 
 /// Like [`main`], but with the given `backends`. Another program can plug in its own poller or persistence this way.
-#[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
     let mut args: Vec<OsString> = arguments.into_iter().collect();
     secrets::restore_own_arguments(&mut args);

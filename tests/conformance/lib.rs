@@ -29,7 +29,6 @@
 //! what it has waited for.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![cfg_attr(
     not(test),
     expect(

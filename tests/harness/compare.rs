@@ -206,7 +206,9 @@ pub fn sorted(value: &Value) -> Vec<Value> {
 fn sorted_pairs(value: &Value) -> Vec<(Value, Value)> {
     let items = value.items().unwrap_or_default();
     let mut pairs: Vec<(Value, Value)> = items
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .map(|pair| (pair[0].clone(), pair[1].clone()))
         .collect();
     pairs.sort();

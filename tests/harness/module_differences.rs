@@ -283,7 +283,7 @@ fn reprinted(reply: Value, print: fn(f64) -> String) -> Value {
 
 fn without_default_policy(reply: Value) -> Value {
     let items = reply.items().unwrap_or_default();
-    let mut pairs = items.chunks_exact(2);
+    let mut pairs = items.as_chunks::<2>().0.iter();
     let policy = pairs.find(|pair| pair[0].text() == "duplicatePolicy");
     if policy.is_some_and(|pair| !matches!(&pair[1], Value::Simple(name) if name != b"block")) {
         masked(reply, &["duplicatePolicy"])

@@ -1,7 +1,7 @@
 //! The setup of a test case: the server under test and the poller that it uses.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
@@ -122,10 +122,11 @@ pub fn release_subject() -> Result<PathBuf> {
     Ok(release)
 }
 
-/// The folder with the programs that cargo has built, such as `target/debug`. Test programs are in its `deps`.
+/// The folder with the programs that cargo has built, such as `target/debug`. Test programs are below its `build`.
 fn profile_folder() -> Result<PathBuf> {
     let program = env::current_exe()?;
-    let folder = program.ancestors().nth(2);
+    let build = program.ancestors().find(|path| path.ends_with("build"));
+    let folder = build.and_then(Path::parent);
     Ok(folder.context("cargo did not build this test")?.to_owned())
 }
 

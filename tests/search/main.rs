@@ -34,7 +34,11 @@ fn transcripts_have_the_replies_of_the_server(setup: &Setup) -> Result<()> {
 /// The value with this name in a map, or in an array of names and values.
 fn named(pairs: &Value, name: &str) -> Result<Value> {
     let items = pairs.items().unwrap_or_default();
-    let pair = items.chunks_exact(2).find(|pair| pair[0].text() == name);
+    let pair = items
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .find(|pair| pair[0].text() == name);
     pair.map(|pair| pair[1].clone())
         .with_context(|| format!("no {name} in {pairs}"))
 }

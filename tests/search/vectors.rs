@@ -67,7 +67,7 @@ pub(crate) fn search(
         return Ok(String::from_utf8(text)?);
     }
     let items = reply.items().context("a search answers with an array")?;
-    let shown = items[1..].chunks_exact(2).map(|result| {
+    let shown = items[1..].as_chunks::<2>().0.iter().map(|result| {
         let distance = crate::named(&result[1], "d")?;
         Ok(format!("{}={}", result[0].text(), distance.text()))
     });

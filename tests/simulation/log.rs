@@ -1,8 +1,6 @@
 //! An append-only log on the simulated disk, with power losses: all synced records must be read again, no
 //! record that was not written, and the log must continue from there.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use dovetail_aof::{AofError, AofItem, ChecksumWriter, Reader, Tail, write};
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, FileId, Open, Sync};

@@ -333,7 +333,9 @@ impl<'a> Runner<'a> {
 
 /// The newest jemalloc that cargo has built in `folder`.
 fn jemalloc_in(folder: &Path) -> Option<PathBuf> {
-    let builds = fs::read_dir(folder.join("build")).ok()?.flatten();
+    let builds = fs::read_dir(folder.join("build/tikv-jemalloc-sys"))
+        .ok()?
+        .flatten();
     let libraries = builds.map(|build| build.path().join("out/lib/libjemalloc_pic.a"));
     let dated = libraries.filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path)));
     dated.max().map(|(_, path)| path)

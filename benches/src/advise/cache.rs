@@ -330,7 +330,9 @@ fn known_policies(client: &mut Client, info: &Fields) -> Result<Vec<String>> {
         let reply = client.ask(&["CONFIG", "INFO", "maxmemory-policy"])?;
         let fields = reply.elements().first().map_or(&[][..], Value::elements);
         let values = fields
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .find(|pair| pair[0].text() == "values");
         return Ok(match values {
             Some(pair) => pair[1].text().split(' ').map(str::to_owned).collect(),

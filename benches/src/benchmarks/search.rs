@@ -136,7 +136,9 @@ fn info(client: &mut Client, name: &str) -> Result<i64> {
 
     let pair = reply
         .elements()
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .find(|pair| pair[0].text() == name);
     match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
         Value::Integer(number) => Ok(number),

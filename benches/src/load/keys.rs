@@ -219,7 +219,7 @@ pub(crate) fn gcd(a: usize, b: usize) -> usize {
 pub(crate) fn write_digits(out: &mut [u8], number: u32) {
     let out = &mut out[..DIGITS];
     let mut rest = number;
-    for pair in out.chunks_exact_mut(2).rev() {
+    for pair in out.as_chunks_mut::<2>().0.iter_mut().rev() {
         let low = (rest % 100) as usize * 2;
         rest /= 100;
         pair.copy_from_slice(&PAIRS[low..low + 2]);

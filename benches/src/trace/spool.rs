@@ -301,8 +301,8 @@ impl Spool {
                     .map(|(&key, &size)| Request::read(key, size)),
             );
         } else {
-            let records = buffers.bytes.chunks_exact(OPERATION_BYTES);
-            requests.extend(records.map(decode_operation));
+            let records = buffers.bytes.as_chunks::<OPERATION_BYTES>().0;
+            requests.extend(records.iter().map(|record| decode_operation(record)));
         }
         Ok(())
     }

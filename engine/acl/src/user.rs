@@ -309,7 +309,7 @@ fn parse_hash(digits: &[u8]) -> Result<Hash, RuleError> {
     if digits.len() != 2 * hash.len() {
         return Err(rules::BAD_HASH);
     }
-    for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in hash.iter_mut().zip(digits.as_chunks::<2>().0) {
         let halves = digit(pair[0]).zip(digit(pair[1]));
         let (high, low) = halves.ok_or(rules::BAD_HASH)?;
         *byte = high << 4 | low;

@@ -23,7 +23,7 @@ impl NodeId {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text: &[u8; ID_DIGITS] = text.try_into().ok()?;
         let mut bytes = [0; ID_DIGITS / 2];
-        for (byte, digits) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+        for (byte, digits) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
             *byte = value(digits[0])? << 4 | value(digits[1])?;
         }
         Some(Self(bytes))
@@ -34,7 +34,7 @@ impl NodeId {
     pub fn digits(self) -> [u8; ID_DIGITS] {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = [0; ID_DIGITS];
-        for (digits, byte) in text.chunks_exact_mut(2).zip(self.0) {
+        for (digits, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(self.0) {
             digits[0] = DIGITS[usize::from(byte >> 4)];
             digits[1] = DIGITS[usize::from(byte & 15)];
         }

@@ -147,7 +147,7 @@ impl Setting for OutputLimits {
             ));
         }
         let mut limits = *self;
-        for four in argv.chunks_exact(4) {
+        for four in argv.as_chunks::<4>().0 {
             let class = client_class(four[0]).ok_or(ConfigError::Syntax(
                 "Invalid client class specified in buffer limit configuration.",
             ))?;

@@ -289,7 +289,13 @@ impl Directory {
         loop {
             let node = self.root[at];
             let slots = self.slots(at);
-            if slots.len() == 1 || slots.chunks_exact(2).any(|pair| pair[0] != pair[1]) {
+            if slots.len() == 1
+                || slots
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .any(|pair| pair[0] != pair[1])
+            {
                 return;
             }
             let half = slots.iter().step_by(2).copied().collect();

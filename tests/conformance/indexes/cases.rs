@@ -290,7 +290,7 @@ pub fn the_nearest_documents_come_first(backend: Backend) {
         let count = fixture.random.pick(&[0, 1, 10, 50]);
         let allowed = fixture.random.pick(&[0, 0, 20, 3000]);
         let among: DocSet = (0..allowed).map(|_| fixture.any_doc()).collect();
-        let among = Some(&among).filter(|_| allowed > 0);
+        let among = (allowed > 0).then_some(&among);
         let search = Nearest {
             vector,
             count,

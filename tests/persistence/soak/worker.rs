@@ -248,7 +248,7 @@ impl Signals {
 
     fn update_burst(&self, change: impl FnMut(u64) -> Option<u64>) -> bool {
         let order = Ordering::SeqCst;
-        self.burst.fetch_update(order, order, change).is_ok()
+        self.burst.try_update(order, order, change).is_ok()
     }
 }
 

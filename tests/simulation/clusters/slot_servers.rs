@@ -205,8 +205,8 @@ fn writes_that_all_replicas_have_outlive_killed_primaries() {
         );
         group.add_writers(cluster, 4);
         cluster.run_for(SECOND);
-        for primary in 0..by_depth(1, 2) {
-            cluster.kill(group.nodes[primary], CrashKind::Power);
+        for &primary in &group.nodes[..by_depth(1, 2)] {
+            cluster.kill(primary, CrashKind::Power);
             cluster.run_for(Micros::from_secs(4));
         }
         ensure_nothing_lost(&group.settle(cluster)?)
@@ -219,10 +219,10 @@ fn a_manual_failover_loses_no_write_and_clients_go_on() {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 4);
         cluster.run_for(SECOND);
-        for replica in 3..by_depth(4, 6) {
-            order(cluster, group.nodes[replica], &["FAILOVER"]);
+        for &replica in &group.nodes[3..by_depth(4, 6)] {
+            order(cluster, replica, &["FAILOVER"]);
             let is_over = cluster.run_until(Micros::from_secs(3), PACE, &mut |cluster| {
-                let nodes = ask(cluster, group.nodes[replica], "NODES");
+                let nodes = ask(cluster, replica, "NODES");
                 nodes.lines().any(|line| line.contains("myself,master"))
             });
             assert!(is_over, "the replica does not take over");

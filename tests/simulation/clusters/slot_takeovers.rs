@@ -48,9 +48,9 @@ pub(super) fn disturb(cluster: &mut Cluster, group: &SlotServers, victim: usize)
         }
         6 => split(cluster),
         _ => {
-            for replica in 0..group.nodes.len() {
+            for (replica, &node) in group.nodes.iter().enumerate() {
                 // The primaries refuse it.
-                let reply = cluster.ask(group.nodes[replica], &["CLUSTER", "FAILOVER"]);
+                let reply = cluster.ask(node, &["CLUSTER", "FAILOVER"]);
                 if reply == Some(Value::ok()) {
                     cluster.log_event(&format!("n{replica} gets CLUSTER FAILOVER"));
                 }

@@ -250,7 +250,6 @@ impl ModuleStates {
     }
 
     /// The caches of all states.
-    #[must_use]
     pub fn caches(&self) -> CacheParts {
         let caches: Vec<_> = self.iter().map(|state| state.borrow().cache()).collect();
         Box::new(caches.into_iter().flatten())

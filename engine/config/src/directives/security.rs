@@ -29,7 +29,7 @@ impl Security {
             .next()
             .map(|argv| format!("user {} ...", argv[0]));
         let file = format!("aclfile {}", self.aclfile);
-        line.or(Some(file).filter(|_| !self.aclfile.is_empty()))
+        line.or((!self.aclfile.is_empty()).then_some(file))
     }
 }
 

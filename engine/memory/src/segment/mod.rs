@@ -214,8 +214,8 @@ impl Segment {
         }
 
         if self.buckets[home].stash_count() != 0 {
-            for bucket in HOME_BUCKETS..BUCKETS {
-                if let Some(slot) = self.buckets[bucket].find(probe, &mut is_key) {
+            for (bucket, stash) in (HOME_BUCKETS..).zip(&self.buckets[HOME_BUCKETS..]) {
+                if let Some(slot) = stash.find(probe, &mut is_key) {
                     return Some(SlotPos { bucket, slot });
                 }
             }

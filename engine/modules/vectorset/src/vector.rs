@@ -180,7 +180,7 @@ fn product_of_floats(left: &[u8], right: &[u8]) -> f32 {
             *sum += float(&left[4 * lane..]) * float(&right[4 * lane..]);
         }
     }
-    let rest = left_rest.chunks_exact(4).zip(right_rest.chunks_exact(4));
+    let rest = std::iter::zip(left_rest.as_chunks::<4>().0, right_rest.as_chunks::<4>().0);
     let rest: f32 = rest.map(|(left, right)| float(left) * float(right)).sum();
     sums.iter().sum::<f32>() + rest
 }

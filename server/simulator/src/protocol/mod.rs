@@ -26,7 +26,6 @@ requests in RESP from standard input, answers on standard output, and exits at t
 the input. See docs/testing/simulator-protocol.md.";
 
 /// Runs the program `dovetail-simulator` with these arguments, the first of which is its name.
-#[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().skip(1).collect();
     let done = match arguments.as_slice() {

@@ -61,7 +61,9 @@ impl<'a> Clause<'a> {
             return Err(bad(title, "Expected pairs of a name and a value"));
         }
         let pairs = args
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| (pair[0], pair[1]))
             .collect();
         Ok(Self { title, pairs })

@@ -155,7 +155,9 @@ impl<'a> Request<'a> {
         }
 
         self.parameters = args
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| (pair[0], pair[1]))
             .collect();
         self.parameters.sort_by_key(|(name, _)| *name);
