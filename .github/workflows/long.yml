@@ -47,11 +47,17 @@ jobs:
           persist-credentials: false
           # The suite `guides` builds the previous release from the history.
           fetch-depth: 0
-      - run: apt-get update && apt-get install --yes btrfs-progs e2fsprogs iproute2 npm procps python3-pip python3-venv valgrind xfsprogs
+      - run: apt-get update && apt-get install --yes btrfs-progs e2fsprogs iproute2 procps valgrind xfsprogs
       - run: rustup toolchain install
       - name: Install a nightly compiler, for Miri
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # A cgroup that has processes cannot pass a controller on, so the container's processes move one level down.
       - name: Allow memory cgroups in the container
         if: matrix.suite == 'small-machine'
@@ -81,4 +87,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: cargo x containers --existing docker

@@ -123,8 +123,12 @@ jobs:
         run: |
           curl --proto '=https' --fail --silent --show-error --output "$RUNNER_TEMP/rustup.sh" https://sh.rustup.rs
           sh "$RUNNER_TEMP/rustup.sh" -y --default-toolchain none
-          printf '%s\n' "$HOME/.cargo/bin" /opt/python/cp312-cp312/bin >>"$GITHUB_PATH"
+          printf '%s\n' "$HOME/.cargo/bin" /opt/python/cp314-cp314/bin >>"$GITHUB_PATH"
       - run: rustup toolchain install
+      - uses: actions/setup-python@v6
+        if: needs.plan.outputs.wheel-container == ''
+        with:
+          python-version-file: .python-version
       - run: cargo x wheel --check
       - uses: actions/upload-artifact@v4
         with:

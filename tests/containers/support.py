@@ -4,7 +4,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
@@ -17,8 +17,6 @@ LAB = HERE / "lab/lab"
 
 IMAGE = "localhost/dovetail:test"
 PEER_IMAGE = "localhost/dovetail-peer:test"
-
-T = TypeVar("T")
 
 
 class CommandFailed(Exception):
@@ -33,7 +31,7 @@ def run(*command: str | Path, stdin: str = "") -> str:
     return result.stdout.strip()
 
 
-def wait_for(what: str, probe: Callable[[], T | None], seconds: float = 120) -> T:
+def wait_for[T](what: str, probe: Callable[[], T | None], seconds: float = 120) -> T:
     """Returns the first true result of `probe`. An error of a server or a program means "not yet"."""
     deadline = time.monotonic() + seconds
     last_error = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 
 from ._control import ConnectionLost, ServerError, to_dict
@@ -134,12 +134,12 @@ class Clock:
     def _move_linked(self, linked: FakeTime, when: datetime) -> None:
         # The `move_to` of time-machine would also change the time zone of the process.
         if hasattr(linked, "shift"):
-            linked.shift(when - datetime.now(timezone.utc))
+            linked.shift(when - datetime.now(UTC))
         else:
             linked.move_to(when)
 
         self._followed = read_fake_time()
-        if abs(datetime.now(timezone.utc) - when) > _LINK_TOLERANCE:
+        if abs(datetime.now(UTC) - when) > _LINK_TOLERANCE:
             raise ServerError(
                 "the application's clock has not followed: the `with` block of the linked time has ended, "
                 "or freezegun has a `tz_offset`, which a link does not support"
@@ -195,13 +195,13 @@ def _send(server: Node, *args: Argument, retry_with: tuple[Argument, ...] = ()) 
 
 
 def _to_datetime(unix_ms: int) -> datetime:
-    return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=unix_ms)
+    return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=unix_ms)
 
 
 def _to_unix_ms(when: datetime) -> int:
     if not isinstance(when, datetime):
         raise TypeError(f"expected a datetime, but got {when!r}")
-    return (when.astimezone(timezone.utc) - _to_datetime(0)) // timedelta(milliseconds=1)
+    return (when.astimezone(UTC) - _to_datetime(0)) // timedelta(milliseconds=1)
 
 
 def _unlock_after_fork() -> None:

@@ -71,7 +71,7 @@ class Control:
 
 def to_dict(reply: list[Any]) -> dict[str, Any]:
     """Converts a reply in which names and values alternate."""
-    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2])}
+    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
 
 
 def _exchange(connection: socket.socket, *args: _resp.Argument) -> Any:

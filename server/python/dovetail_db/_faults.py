@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypedDict
+from typing import TypedDict, Unpack
 
 from ._node import Node
 from ._resp import Argument
 from ._time import Duration, to_millis
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 class Filters(TypedDict, total=False):

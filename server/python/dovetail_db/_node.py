@@ -9,7 +9,7 @@ import shutil
 import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
 
 from ._control import Control, ServerError
@@ -20,9 +20,8 @@ from ._unpatched import os
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
-    from typing_extensions import Self
 
-Directive = Union[str, int, bool, Path, Sequence[Union[str, int]]]
+Directive = str | int | bool | Path | Sequence[str | int]
 
 # Other users can read a command line, so passwords go through the environment. A test server takes no URL from there.
 _SECRET_VARIABLES = {

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import IO, Any, Union
+from typing import IO, Any
 
-Argument = Union[bytes, str, int, float]
+Argument = bytes | str | int | float
 
 
 @dataclass(frozen=True)

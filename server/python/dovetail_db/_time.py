@@ -6,11 +6,10 @@ import math
 import select
 from collections.abc import Iterator
 from datetime import timedelta
-from typing import Union
 
 from ._unpatched import time
 
-Duration = Union[timedelta, float]
+Duration = timedelta | float
 
 # Seconds after which this package gives up on a server. Only a failure takes that long, even on a busy machine.
 TIMEOUT = 60.0

@@ -5,18 +5,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import Self
 
 from ._clock import Clock
 from ._control import ServerError
 from ._node import Directive, Node
 from ._server import Server
 from ._time import TIMEOUT, Duration, attempts, to_millis
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-T = TypeVar("T")
 
 # How long a server may be silent while this package waits for the successor of one that it knows to be down.
 _HURRIED_DOWN_AFTER_MS = 1000
@@ -85,7 +80,7 @@ class Topology(ABC):
     def _set_down_after(self, millis: int) -> None:
         """Tells the running nodes after how much silence a server counts as down."""
 
-    def _settle(self, what: str, check: Callable[[], T], timeout: float) -> T:
+    def _settle[T](self, what: str, check: Callable[[], T], timeout: float) -> T:
         """Waits until the nodes agree, which may take a failover.
 
         A short `down_after` would cause unwanted failovers on a busy machine, and a long one would make tests slow. So it
@@ -103,7 +98,7 @@ class Topology(ABC):
         self._known_down = down
         return result
 
-    def _wait_for(self, what: str, check: Callable[[], T], timeout: float) -> T:
+    def _wait_for[T](self, what: str, check: Callable[[], T], timeout: float) -> T:
         """Repeats `check` until it raises no `ServerError`."""
         reason = None
         for _ in attempts(timeout):

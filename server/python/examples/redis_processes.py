@@ -10,13 +10,11 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -107,7 +105,7 @@ def _sees_everybody(sentinel: Machine) -> bool:
     return are_linked and not any(other["is_disconnected"] for other in replicas + peers)
 
 
-def _wait_until(check: Callable[[], _T | None], timeout: float = 120) -> _T:
+def _wait_until[T](check: Callable[[], T | None], timeout: float = 120) -> T:
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
         with suppress(redis.ConnectionError, redis.TimeoutError):

@@ -4,7 +4,7 @@ import asyncio
 import functools
 import time
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
@@ -15,8 +15,8 @@ from freezegun import freeze_time
 from dovetail_db import Server
 from dovetail_db._time import attempts, real_seconds
 
-PAST = datetime(2001, 1, 1, tzinfo=timezone.utc)
-FUTURE = datetime(2040, 1, 1, tzinfo=timezone.utc)
+PAST = datetime(2001, 1, 1, tzinfo=UTC)
+FUTURE = datetime(2040, 1, 1, tzinfo=UTC)
 
 
 @contextmanager

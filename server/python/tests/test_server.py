@@ -5,7 +5,7 @@ import os
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import redis
@@ -16,7 +16,7 @@ from redis.retry import Retry
 from dovetail_db import Server, ServerError
 from dovetail_db._control import ConnectionLost
 
-NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
+NEW_YEAR = datetime(2040, 1, 1, tzinfo=UTC)
 NO_RETRY = Retry(NoBackoff(), 0)
 
 
@@ -222,7 +222,7 @@ def test_threads_share_a_linked_clock(dovetail_clock):
     start = dovetail_clock.now()
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(dovetail_clock.advance, [10] * 200))
-    assert dovetail_clock.now() == datetime.now(timezone.utc) == start + timedelta(seconds=2000)
+    assert dovetail_clock.now() == datetime.now(UTC) == start + timedelta(seconds=2000)
 
 
 def test_a_restart_keeps_the_port_the_files_and_the_clock(dovetail):
@@ -284,7 +284,7 @@ def test_a_linked_clock_keeps_what_the_test_has_moved(dovetail):
         frozen.tick(10)
         dovetail.clock.advance(1)
 
-        assert dovetail.clock.now() == datetime.now(timezone.utc) == start + timedelta(seconds=11)
+        assert dovetail.clock.now() == datetime.now(UTC) == start + timedelta(seconds=11)
 
     with pytest.raises(ServerError, match="has not followed"):
         dovetail.clock.advance(3600)

@@ -18,7 +18,7 @@ import time
 import uuid
 from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from time import sleep
 from types import ModuleType
 from typing import Any
@@ -44,13 +44,13 @@ def senders(sim: Simulation, text: str) -> set[str]:
 def test_all_clocks_follow_the_simulation(simulation: Simulation) -> None:
     client = simulation.add_server().client()
     client.set("session", "ann", ex=3)
-    monotonic, wall, now = time.monotonic(), time.time(), datetime.now(timezone.utc)
+    monotonic, wall, now = time.monotonic(), time.time(), datetime.now(UTC)
 
     sleep(2)
     assert time.monotonic() - monotonic == pytest.approx(2)
     assert time.time() - wall == pytest.approx(2)
-    assert datetime.now(timezone.utc) - now == timedelta(seconds=2)
-    assert pickle.loads(pickle.dumps(datetime.now(timezone.utc))) == simulation.now
+    assert datetime.now(UTC) - now == timedelta(seconds=2)
+    assert pickle.loads(pickle.dumps(datetime.now(UTC))) == simulation.now
 
     assert client.exists("session")
     simulation.advance(timedelta(seconds=1.1))
@@ -65,7 +65,7 @@ def test_loops_that_do_not_sleep_reach_their_deadlines(simulation: Simulation) -
 
 
 def test_the_wall_clock_starts_at_the_given_date() -> None:
-    start = datetime(2030, 5, 6, tzinfo=timezone.utc)
+    start = datetime(2030, 5, 6, tzinfo=UTC)
     with Simulation(start=start) as sim:
         assert sim.now == start
         server = sim.add_server()
@@ -80,7 +80,7 @@ def test_everything_is_restored_after_an_error() -> None:
 
     before = state()
     with pytest.raises(KeyError) as caught, Simulation(5):
-        assert all(inside != outside for inside, outside in zip(state(), before))
+        assert all(inside != outside for inside, outside in zip(state(), before, strict=True))
         raise KeyError
 
     assert state() == before

@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from freezegun import freeze_time
@@ -12,7 +12,7 @@ from redis.retry import Retry
 from dovetail_db import Cluster, ReplicatedGroup
 from dovetail_db._group import _reserve_port
 
-NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
+NEW_YEAR = datetime(2040, 1, 1, tzinfo=UTC)
 
 # Each sentinel disconnects the clients of a server whose role it corrects, and one may do so after the group has settled.
 RETRY = Retry(NoBackoff(), 10)

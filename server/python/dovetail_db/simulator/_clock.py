@@ -10,7 +10,7 @@ import time
 import uuid
 from collections.abc import Callable
 from contextlib import ExitStack
-from datetime import datetime, timezone, tzinfo
+from datetime import UTC, datetime, tzinfo
 from types import SimpleNamespace
 from typing import Any
 
@@ -57,7 +57,7 @@ def _now(session: Session, cls: type[datetime], tz: tzinfo | None = None) -> dat
 
 
 def _utcnow(session: Session, cls: type[datetime]) -> datetime:
-    return _now(session, cls, timezone.utc).replace(tzinfo=None)
+    return _now(session, cls, UTC).replace(tzinfo=None)
 
 
 def _uuid1(session: Session, node: int | None = None, clock_seq: int | None = None) -> uuid.UUID:

@@ -2,15 +2,6 @@
 
 import asyncio
 import errno
-import socket
-import sys
-
-if sys.version_info >= (3, 10):
-    _Timeout = TimeoutError
-else:
-
-    class _Timeout(socket.timeout, TimeoutError):
-        """Before Python 3.10, these are different classes."""
 
 
 class SimulationError(Exception):
@@ -77,7 +68,7 @@ def from_reply(text: str) -> BaseException:
     kind, _, message = text.partition(" ")
     if kind == "TIMEDOUT":
         # The timeout of a real socket has no errno either.
-        return _Timeout(message)
+        return TimeoutError(message)
     if kind in _ERRNO_BY_KIND:
         return OSError(_ERRNO_BY_KIND[kind], message)
     return _BY_KIND.get(kind, SimulationError)(message)

@@ -67,7 +67,7 @@ class _EventLoop(asyncio.SelectorEventLoop):
     def __init__(self, session: Session) -> None:
         super().__init__(_Selector(session))
         self._session = session
-        # The context of each task, oldest first. Before Python 3.12, a task does not reveal it.
+        # The context of each task, oldest first. The order of `asyncio.all_tasks` would not follow the seed.
         self._contexts: WeakKeyDictionary[asyncio.Task[Any], Context] = WeakKeyDictionary()
         _loops.add(self)
 

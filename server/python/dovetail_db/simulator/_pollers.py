@@ -9,13 +9,11 @@ import socket
 import stat
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from ._patches import register, replace_attribute, replace_method, simulated
 from ._session import Session, current
 from ._sockets import links, wait
-
-_T = TypeVar("_T")
 
 _real_poll = select.poll
 _real_select = select.select
@@ -61,9 +59,9 @@ def _is_ready(fd: int, kind: str) -> bool:
     return bool(poller.poll(0))
 
 
-def _wait_for_real_files(
-    session: Session, ready: Callable[[float | None], list[_T]], count: int, timeout: float | None
-) -> list[_T]:
+def _wait_for_real_files[T](
+    session: Session, ready: Callable[[float | None], list[T]], count: int, timeout: float | None
+) -> list[T]:
     """Waits in real time. A timeout also passes in the simulation, so a wait for no file is a sleep."""
     if count == 0 and timeout is None:
         wait(session, [], None)

@@ -53,7 +53,7 @@ class Process:
             while request:
                 request = request[self._requests.write(request) :]
             return _resp.read(self._replies)
-        except (BrokenPipeError, EOFError):
+        except BrokenPipeError, EOFError:
             status = self._child.wait()
             self._stderr.seek(0)
             output = self._stderr.read().decode(errors="replace")

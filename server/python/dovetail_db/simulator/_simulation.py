@@ -8,7 +8,7 @@ import os
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from .._resp import Argument
@@ -242,7 +242,7 @@ class Simulation:
     @property
     def now(self) -> datetime:
         """The wall clock, in UTC."""
-        return datetime.fromtimestamp(self._session.unix_us / 1e6, timezone.utc)
+        return datetime.fromtimestamp(self._session.unix_us / 1e6, UTC)
 
     def advance(self, duration: Duration) -> None:
         """Lets time pass. Inside a coroutine, use `asyncio.sleep`, so that other tasks run."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from .._node import import_redis
 from .._time import Duration
@@ -15,8 +15,6 @@ if TYPE_CHECKING:
     import redis
 
 Mode = Literal["async", "quorum"]
-
-_N = TypeVar("_N", bound="Node")
 
 
 @dataclass(frozen=True)
@@ -76,9 +74,9 @@ class Client(Node):
 
 
 def _forget_cancellation() -> None:
-    """Since Python 3.11, a task that has been cancelled would take each later timeout for a cancellation."""
+    """A task that has been cancelled would take each later timeout for a cancellation."""
     task: Any = asyncio._get_running_loop() and asyncio.current_task()
-    while hasattr(task, "uncancel") and task.cancelling():
+    while task and task.cancelling():
         task.uncancel()
 
 
@@ -146,7 +144,7 @@ class Cluster:
         return self._shards.get(self._session.request("SHARD-OF", self._number, key))
 
 
-def parse_node(cls: type[_N], session: Session, description: Any) -> _N:
+def parse_node[N: Node](cls: type[N], session: Session, description: Any) -> N:
     name, host, port = description
     return cls(name.decode(), host.decode(), port, session)
 
