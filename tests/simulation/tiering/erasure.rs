@@ -181,11 +181,14 @@ fn an_erasure_makes_do_with_little_room_and_fails_without_any() {
 fn an_unreadable_value_fails_the_erasure_until_its_key_is_deleted() {
     let mut rig = Rig::with_cold_keys(CHECKPOINTS);
     rig.ask("DEL k0 k2 k4 k6 k8");
-    rig.cold.damage(&value(5).as_bytes()[..64]);
+    // The order of their hashes decides which values share a file with a deleted one, and so must be copied.
+    for number in [1, 3, 5, 7, 9] {
+        rig.cold.damage(&value(number).as_bytes()[..64]);
+    }
     let wait = |rig: &mut Rig| rig.pass(Micros::from_millis(100));
     assert_eq!(erase_during(&mut rig, wait), "err");
 
-    rig.ask("DEL k5");
+    rig.ask("DEL k1 k3 k5 k7 k9");
     assert_eq!(erase(&mut rig), "ok");
     assert!(!is_on_disk(&rig, &value(4)));
 }

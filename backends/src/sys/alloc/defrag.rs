@@ -5,10 +5,11 @@
 
 use super::{figures, is_counting};
 use dovetail_memory::{Heap, HeapBlock};
+use std::hint::black_box;
 use std::sync::OnceLock;
 use tikv_jemalloc_ctl::raw;
 
-/// A size class is left alone if at most one in this many of its blocks is free.
+/// A slab is left alone if at most one in this many of its blocks is free.
 const TOLERATED_SHARE: usize = 32;
 
 /// jemalloc as the global allocator.
@@ -18,17 +19,13 @@ struct Slabs {
     query: [usize; 3],
 }
 
-/// How full the slab of a block is, and all slabs of its size class, in the layout of jemalloc.
+/// How full the slab of a block is, in the layout of jemalloc.
 #[derive(Debug, Default)]
 #[repr(C)]
 struct Utilization {
-    /// The address of the slab that serves the next allocation.
-    current_slab: usize,
     free: usize,
     blocks: usize,
     slab_bytes: usize,
-    class_free: usize,
-    class_blocks: usize,
 }
 
 unsafe extern "C" {
@@ -50,7 +47,7 @@ pub fn movable_heap() -> Option<&'static dyn Heap> {
 
     let slabs = SLABS.get_or_init(|| {
         let mut query = [0; 3];
-        raw::name_to_mib(b"experimental.utilization.query\0", &mut query).ok()?;
+        raw::name_to_mib(b"experimental.utilization.batch_query\0", &mut query).ok()?;
         is_counting().then_some(Slabs { query })
     });
     Some(slabs.as_ref()?)
@@ -86,9 +83,13 @@ impl Heap for Slabs {
 
     fn should_move(&self, block: HeapBlock<'_>) -> bool {
         let slab = self.utilization(block);
-        let current = slab.current_slab..slab.current_slab + slab.slab_bytes;
-        let tolerated = slab.blocks.max(slab.class_blocks / TOLERATED_SHARE);
-        slab.free > 0 && slab.class_free > tolerated && !current.contains(&block.address().addr())
+        if slab.free <= slab.blocks / TOLERATED_SHARE {
+            return false;
+        }
+
+        // jemalloc does not say which slab serves the next allocation. A trial shows whether it is this one.
+        let _trial = black_box(Vec::<u8>::with_capacity(slab.slab_bytes / slab.blocks));
+        self.utilization(block).free >= slab.free
     }
 
     fn begin_moving(&self) {

@@ -338,8 +338,9 @@ fn an_evicted_key_is_recorded_before_the_command_and_announced() {
     rig.run(conn, &["CONFIG SET notify-keyspace-events Ee"]);
     let ear = rig.connect();
     rig.run(ear, &["SUBSCRIBE __keyevent@0__:evicted"]);
-    rig.put(conn, 3, "");
+    // With the limit first, the policy learns of the keys in the order of their creation, not of their hashes.
     rig.limit(conn, LIMIT);
+    rig.put(conn, 3, "");
     while rig.must_continue() {
         rig.end_iteration();
     }
