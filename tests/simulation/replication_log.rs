@@ -375,6 +375,38 @@ fn a_member_continues_the_log_after_a_full_resync() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_member_continues_the_log_from_a_term_that_it_has_missed() {
+    run_more(6, 20, &|cluster| {
+        let mut shard = Shard::start(cluster, 3);
+        let (primary, _) = shard.write();
+        let mut present = shard.nodes();
+        let index = present.iter().position(|node| *node != primary);
+        let absent = present.remove(index.ok_or("no replica")?);
+        shard.cluster.kill(absent, CrashKind::Process);
+
+        // The log stops in the first of two terms.
+        shard.crash(&present);
+        shard.write_to_log();
+        shard.crash(&present);
+        let (primary, _) = shard.write();
+        shard.cluster.start(absent);
+        shard.until("the resync", |shard| {
+            shard.field(absent, "master_link_status") == "up"
+        });
+
+        // Only the member that was absent has the last write, so it is elected.
+        present.retain(|node| *node != primary);
+        shard.cluster.kill(present[0], CrashKind::Process);
+        shard.write();
+        shard.cluster.retire(primary);
+        shard.servers.retain(|(node, _)| *node != primary);
+        shard.cluster.start(present[0]);
+        shard.verify()
+    });
+}
+
+#[test]
 fn a_primary_with_an_aof_does_not_give_up_on_an_unreachable_log() {
     run_more(1, 1, &|cluster| {
         let mut shard = Shard::start(cluster, 1);

@@ -661,6 +661,11 @@ impl Replication {
             let fork = fork.filter(|(forked, _)| *forked == self.history.id);
             let shared = fork.map_or(end, |(_, offset)| offset);
             self.backlog.end_id(self.history.id, shared);
+
+            // The log may have stopped in the term of a primary that this replica has never followed.
+            if let Some(forks) = self.primary().map(|primary| primary.forks) {
+                self.backlog.learn_earlier_ids(&forks, id);
+            }
         }
         self.history.change_id(id, end);
     }

@@ -233,6 +233,8 @@ pub(crate) struct Upstream {
     pub(in crate::replication) ancestors: Ancestors,
     /// In a linearizable shard: the primary's previous replication ID, and the offset at which that has ended.
     pub(in crate::replication) fork: Option<(ReplicationId, u64)>,
+    /// In a linearizable shard: all replication IDs of the primary's stream, each with the offset at which it has ended.
+    pub(in crate::replication) forks: Ancestors,
     /// Which data the primary lacks, while this replica keeps its own and does not follow.
     pub(in crate::replication) refusal: Option<String>,
     pub(in crate::replication) set_aside: SetAside,
@@ -279,6 +281,7 @@ impl Upstream {
             takes_data_back: false,
             ancestors: Ancestors::default(),
             fork: None,
+            forks: Ancestors::default(),
             refusal: None,
             set_aside: SetAside::NotBegun,
             keys_min: 0,

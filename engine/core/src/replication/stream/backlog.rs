@@ -208,6 +208,21 @@ impl Backlog {
         self.earlier_ids.add(id, end);
     }
 
+    /// Notes the IDs that precede `id` in `forks`, the IDs of a primary. From now on, this is its stream `id`.
+    pub(in crate::replication) fn learn_earlier_ids(
+        &mut self,
+        forks: &Ancestors,
+        id: ReplicationId,
+    ) {
+        if forks.ids().next_back() != Some(id) {
+            return;
+        }
+        for earlier in forks.ids().filter(|earlier| *earlier != id) {
+            let end = forks.end_of(earlier).max(self.earlier_ids.end_of(earlier));
+            self.earlier_ids.add(earlier, end.unwrap_or(0));
+        }
+    }
+
     /// The earlier replication IDs, each with the offset up to which its stream is the same as this one.
     pub(in crate::replication) const fn earlier_ids(&self) -> Ancestors {
         self.earlier_ids

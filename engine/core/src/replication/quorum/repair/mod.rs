@@ -144,6 +144,9 @@ pub(super) fn plan(server: &mut ServerState, other: &Report, reply: &[u8]) -> bo
         return true;
     };
     let forks = Ancestors::read(offer.trim_end_matches(CONFIRMED).as_bytes());
+    if let Some(primary) = server.replication.primary_mut() {
+        primary.forks = forks;
+    }
 
     let replication = &server.replication;
     let is_running = replication.repair().is_some();
