@@ -497,7 +497,10 @@ fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8]) -> Option<usize> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key)?;
 
     // Whether a hash shares its field names would tell this user that others have hashes with the same names.
-    if is_tenant && let Some(pairs) = hash::to_listpack(entry) {
+    if is_tenant
+        && !entry.is_cold()
+        && let Some(pairs) = hash::to_listpack(entry)
+    {
         return Some(heap_bytes(name.len() + pairs.len()) + SHARE_BYTES_MAX);
     }
 
