@@ -25,12 +25,10 @@ jobs:
         run: rustup toolchain install
       # Redis 8.8 (the oracle of the differential tests), mdBook and the linters come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
-      - uses: actions/setup-node@v6
-        with:
-          node-version: 26
+      - name: Install Python and Node.js
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26
+          echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       - uses: actions/cache@v4
         with:
           path: |

@@ -52,12 +52,10 @@ jobs:
       - name: Install a nightly compiler, for Miri
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
-      - uses: actions/setup-node@v6
-        with:
-          node-version: 26
+      - name: Install Python and Node.js
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26
+          echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       # A cgroup that has processes cannot pass a controller on, so the container's processes move one level down.
       - name: Allow memory cgroups in the container
         if: matrix.suite == 'small-machine'
@@ -87,7 +85,9 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Python
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip
+          echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       - run: cargo x containers --existing docker

@@ -125,10 +125,13 @@ jobs:
           sh "$RUNNER_TEMP/rustup.sh" -y --default-toolchain none
           printf '%s\n' "$HOME/.cargo/bin" /opt/python/cp314-cp314/bin >>"$GITHUB_PATH"
       - run: rustup toolchain install
-      - uses: actions/setup-python@v6
+      - uses: mamba-org/setup-micromamba@v2
         if: needs.plan.outputs.wheel-container == ''
-        with:
-          python-version-file: .python-version
+      - name: Install Python
+        if: needs.plan.outputs.wheel-container == ''
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip
+          echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       - run: cargo x wheel --check
       - uses: actions/upload-artifact@v4
         with:

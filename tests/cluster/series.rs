@@ -3,6 +3,7 @@
 use crate::life::dovetail;
 use crate::rig::{Cluster, Member};
 use anyhow::{Context, Result, ensure};
+use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
 use dovetail_tests::generate::words;
 use dovetail_tests::process::Launch;
@@ -161,7 +162,7 @@ fn a_caching_client_is_told_not_to_keep_the_series_of_another_shard() -> Result<
 #[test]
 fn a_source_takes_no_samples_while_a_migration_separates_it_from_its_destination() -> Result<()> {
     let cluster = three_shards()?;
-    let slot: u16 = cluster.members[0].say("CLUSTER KEYSLOT s7")?.parse()?;
+    let slot = slot_of(b"s7");
     let owner = cluster.owner_of(slot)?;
     let (from, to) = (&cluster.members[owner], &cluster.members[(owner + 1) % 3]);
     to.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()?))?;

@@ -165,7 +165,7 @@ impl RunningJob {
 
 /// A field of a reply that alternates names and values.
 fn field<'a>(map: &'a Value, name: &str) -> Result<&'a Value> {
-    let mut fields = map.elements().chunks_exact(2);
+    let mut fields = map.elements().as_chunks::<2>().0.iter();
     let field = fields.find(|field| field[0].text() == name);
     Ok(&field.with_context(|| format!("{map} has no field {name}"))?[1])
 }

@@ -20,7 +20,7 @@
 //! # Ok::<(), dovetail_simulator::Failure>(())
 //! ```
 //!
-//! - [`explore`] runs a test with many seeds. A [`Failure`] shows the seed and the timeline.
+//! - [`explore()`] runs a test with many seeds. A [`Failure`] shows the seed and the timeline.
 //! - [`Simulation`] adds machines, injects faults and advances the time.
 //! - [`Connection`] is a socket for any client library. Time passes while it waits.
 //! - [`serve`] offers all this to other languages, as the program `dovetail-simulator`.

@@ -65,6 +65,8 @@ impl Certificates {
         let (uris, hosts): (Vec<&str>, _) = hosts.iter().partition(|host| host.contains(':'));
         let hosts: Vec<String> = hosts.into_iter().map(str::to_owned).collect();
         let mut params = CertificateParams::new(hosts)?;
+        // Python refuses a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         for uri in uris {
             params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         }

@@ -79,7 +79,7 @@ fn describe_nodes(ctx: &ServerCtx<'_>, list: &List) -> String {
     )
 }
 
-/// DEBUG HTSTATS db [full]: describes the hash table of a database.
+/// `DEBUG HTSTATS db [full]`: describes the hash table of a database.
 pub(super) fn htstats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let index = existing_db(ctx, integer(args.get(2))?).ok_or("ERR Out of range database")?;
     let db = ctx.keyspace.peek_db(index);

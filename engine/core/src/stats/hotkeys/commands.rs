@@ -53,8 +53,8 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("hotkeys", Group::Server, "8
         sub("stop", 2, stop).doc("", "Ends the session, and keeps its results."),
     ])];
 
-/// HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]
-/// [SLOTS count slot ...]: starts a tracking session.
+/// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]
+/// [SLOTS count slot ...]`: starts a tracking session.
 fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let session = ctx.server.stats.hot_keys.session.as_ref();
     if session.is_some_and(|session| session.is_active()) {

@@ -184,7 +184,7 @@ impl ColdSnapshot {
         Ok(())
     }
 
-    /// Does a step of the second pass: calls `write` with some of the records that [`Self::take`] has noted, now with
+    /// Does a step of the second pass: calls `write` with some of the records that [`Self::receive`] has noted, now with
     /// their values.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 /// The largest value that is copied. The write that changes it waits for the copy.
 const COPY_MAX: usize = 32 << 20;
-/// The memory of an entry in [`Pin::kept`], and of the box of a copy.
+/// The memory of an entry in [`PinState::kept`], and of the box of a copy.
 const ENTRY_BYTES: usize = 160;
 
 const TOO_MANY_CHANGES: CmdError = CmdError::fixed(
