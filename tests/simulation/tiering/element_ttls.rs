@@ -60,6 +60,27 @@ fn no_state_of_a_large_collection_keeps_it_in_memory() {
 }
 
 #[test]
+fn a_search_ends_when_all_indexed_fields_of_a_paged_hash_have_expired() {
+    let mut rig = Rig::new("");
+    rig.ask("DEBUG SET-ACTIVE-EXPIRE 0");
+    add_elements(&mut rig.node, "HSET big * #", 3_000);
+    rig.ask("HSET big tag red");
+    rig.ask("FT.CREATE index PREFIX 1 big SCHEMA tag TAG");
+    rig.ask("HEXPIRE big 1 FIELDS 1 tag");
+    rig.ask("CONFIG SET tiered-spill-all yes");
+
+    let hits = |rig: &mut Rig, query: &str| {
+        let reply = rig.ask(&format!("FT.SEARCH index {query} LIMIT 0 0"));
+        reply.elements()[0].integer()
+    };
+    rig.pass(Micros::from_millis(200));
+    assert_eq!(hits(&mut rig, "@tag:{red}"), Some(1));
+    rig.pass(Micros::from_secs(1));
+    assert_eq!(hits(&mut rig, "@tag:{red}"), Some(0));
+    assert_eq!(hits(&mut rig, "*"), Some(1));
+}
+
+#[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn of_a_stream_whose_entries_are_all_pending_only_the_pending_list_stays() {
     const ENTRIES: u64 = 6_000;

@@ -65,13 +65,15 @@ pub(super) fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
     entry.expire_time().is_some_and(|time| time <= now_ms) || is_hollow(entry)
 }
 
-/// When the next field of `value` expires that may change its document. `now_ms` if none is left.
+/// When the key of `entry` expires. `now_ms` if it has no field left.
+pub(super) fn time_of_key(entry: Entry<'_>, now_ms: u64) -> Option<u64> {
+    is_hollow(entry).then_some(now_ms).or(entry.expire_time())
+}
+
+/// When the next field of `value` expires that may change its document. `value` may have only the fields of `schema`.
 pub(super) fn next_of_fields(value: Entry<'_>, schema: &Schema, now_ms: u64) -> Option<u64> {
     if !is_expiring_tag(value.tag()) {
         return None;
-    }
-    if is_hollow(value) {
-        return Some(now_ms);
     }
 
     let first = earliest(value)?;

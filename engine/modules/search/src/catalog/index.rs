@@ -4,7 +4,7 @@ mod old_versions;
 
 use super::DB;
 use super::documents::{Document, Documents, Norms};
-use super::expire_times::{has_expired, next_of_fields};
+use super::expire_times::{has_expired, next_of_fields, time_of_key};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::read_ahead::ScanAhead;
 use super::slots::Served;
@@ -440,7 +440,7 @@ impl Index {
         // Of a hash with cold pages, only the fields of the schema are read.
         let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
         let now_ms = keyspace.peek_db(DB).now_ms();
-        let of_key = entry.and_then(|entry| entry.expire_time());
+        let of_key = entry.and_then(|entry| time_of_key(entry, now_ms));
         let mut verdict = None;
         let put = |entry: Entry<'_>| {
             let budget = RowBudget::default();
