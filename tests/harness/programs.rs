@@ -142,15 +142,23 @@ pub fn python_program(name: &str, own: &[PathBuf]) -> Result<Command> {
 /// # Errors
 /// When it is not installed.
 pub fn llama_index(own: &[PathBuf]) -> Result<Command> {
-    python_with(library("programs/llama-index", "llama_index")?, own)
+    old_python_with(&library("programs/llama-index", "llama_index")?, own)
 }
 
-/// A command that runs Python with the package `name` of a stream processor, which is installed in its own `folder`.
+/// A command that runs Python with Flink.
 ///
 /// # Errors
 /// When it is not installed.
-pub fn python_consumer(folder: &str, name: &str) -> Result<Command> {
-    python_with(library(&format!("consumers/{folder}"), name)?, &[])
+pub fn flink() -> Result<Command> {
+    old_python_with(&library("consumers/flink", "pyflink")?, &[])
+}
+
+/// A command that runs Python with Pathway.
+///
+/// # Errors
+/// When it is not installed.
+pub fn pathway() -> Result<Command> {
+    python_with(library("consumers/pathway", "pathway")?, &[])
 }
 
 /// A command that runs Node with the package `name` and the others of the suite `programs`.
@@ -162,8 +170,17 @@ pub fn node_program(name: &str) -> Result<Command> {
 }
 
 fn python_with(packages: PathBuf, own: &[PathBuf]) -> Result<Command> {
-    let folders = iter::once(&packages).chain(own);
-    let mut command = Command::new("python3");
+    interpreter_with(Path::new("python3"), &packages, own)
+}
+
+/// For packages that have no build for a current Python, and so are installed with an older one.
+fn old_python_with(packages: &Path, own: &[PathBuf]) -> Result<Command> {
+    interpreter_with(&packages.join("interpreter/bin/python3"), packages, own)
+}
+
+fn interpreter_with(python: &Path, packages: &Path, own: &[PathBuf]) -> Result<Command> {
+    let folders = iter::once(packages).chain(own.iter().map(PathBuf::as_path));
+    let mut command = Command::new(python);
     command
         .env("PYTHONPATH", env::join_paths(folders)?)
         .env("PYTHONDONTWRITEBYTECODE", "1");

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::programs::renew;
-use crate::setup::{self, pip_install, start_afresh};
+use crate::setup::{self, pip_install, pip_install_for_old_python, start_afresh};
 use crate::workspace::{Workspace, apt_install, output_of, program, require, version_of};
 
 /// Kafka brings no implementation of its logging interface, and the tests read its log.
@@ -49,7 +49,12 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let python = version_of("python3").unwrap_or_default();
     let consumers = setup::folder(workspace).join("consumers");
     let pathway: Vec<&str> = PATHWAY.lines().collect();
-    renew(&consumers.join("flink"), FLINK, &python, pip_install)?;
+    renew(
+        &consumers.join("flink"),
+        FLINK,
+        "",
+        pip_install_for_old_python,
+    )?;
     renew(&consumers.join("pathway"), &pathway, &python, pip_install)?;
 
     let tools = setup::folder(workspace).join("kafka-tools");

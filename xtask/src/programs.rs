@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, npm_install, pip_install};
+use crate::setup::{self, npm_install, pip_install, pip_install_for_old_python};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_of};
 
 /// The programs for Python, then the packages that they need.
@@ -119,7 +119,7 @@ const PYTHON: &[&str] = &[
     "zstandard==0.26.0",
 ];
 
-/// The same for LlamaIndex, which needs older versions of redis-py and RedisVL.
+/// The same for LlamaIndex, which needs older versions of Python, redis-py and RedisVL.
 const LLAMA_INDEX: &[&str] = &[
     "huggingface-hub==2.8.0",
     "llama-index-vector-stores-redis==0.9.0",
@@ -253,8 +253,8 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     renew(
         &folder.join("llama-index"),
         LLAMA_INDEX,
-        &python,
-        pip_install,
+        "",
+        pip_install_for_old_python,
     )?;
     renew(&folder.join("node"), NODE, "", npm_install)
 }

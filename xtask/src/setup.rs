@@ -63,11 +63,20 @@ pub(crate) fn pip_install(folder: &Path, packages: &[&str]) -> Result<()> {
         apt_install(&["python3", "python3-pip"])?;
     }
     start_afresh(folder)?;
+    run_pip(Path::new("python3"), folder, packages)
+}
+
+/// Like [`pip_install`], for packages that have no build for a current Python. Puts Python 3.12 into `interpreter` beside them.
+pub(crate) fn pip_install_for_old_python(folder: &Path, packages: &[&str]) -> Result<()> {
+    start_afresh(folder)?;
+    let interpreter = folder.join("interpreter");
+    conda_install(&interpreter, "python=3.12")?;
+    run_pip(&interpreter.join("bin/python3"), folder, packages)
+}
+
+fn run_pip(python: &Path, folder: &Path, packages: &[&str]) -> Result<()> {
     println!("installing {}", packages.join(" "));
-    let mut pip = program(
-        "python3",
-        "-m pip install --quiet --disable-pip-version-check",
-    );
+    let mut pip = program(python, "-m pip install --quiet --disable-pip-version-check");
     pip.args(["--no-cache-dir", "--root-user-action=ignore", "--target"]);
     output_of(pip.arg(folder).args(packages)).map(drop)
 }

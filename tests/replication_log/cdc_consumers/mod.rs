@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::process::free_port;
-use dovetail_tests::programs::python_consumer;
+use dovetail_tests::programs;
 use dovetail_tests::replicas::{await_replication, await_same_offset, replicate_from};
 use dovetail_tests::until;
 
@@ -23,14 +23,14 @@ fn script(language: &str, driver: &str) -> Result<String> {
 
 #[test]
 fn flink_keeps_a_table_equal_to_the_dataset_on_kafka() -> Result<()> {
-    let mut python = python_consumer("flink", "pyflink")?;
+    let mut python = programs::flink()?;
     python.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
     follow(python, &script("sql", include_str!("run_flink.py"))?)
 }
 
 #[test]
 fn pathway_keeps_a_table_equal_to_the_dataset_on_kafka() -> Result<()> {
-    let python = python_consumer("pathway", "pathway")?;
+    let python = programs::pathway()?;
     follow(python, &script("python", include_str!("run_pathway.py"))?)
 }
 
