@@ -15,5 +15,5 @@ for fault in ${DOVETAIL_FAULTS:-partition crash planned_failover}; do
     cd "$TMPDIR/$fault"
     # The servers and workers end with their PID namespace.
     group "$fault" env LOGS="$LOGS/$fault" unshare --pid --fork --kill-child --mount-proc \
-        python3 -u "$programs/run.py" "${DOVETAIL_GROUP:-members}" "$fault"
+        "$INSTALLED/programs/python/interpreter/bin/python3" -u "$programs/run.py" "${DOVETAIL_GROUP:-members}" "$fault"
 done

@@ -253,7 +253,7 @@ fn generated_commands_need_the_same_permissions(setup: &Setup) -> Result<()> {
 fn rules_of(reply: &Value) -> String {
     let fields = reply.items().unwrap_or_default();
     let mut all = String::new();
-    for pair in fields.chunks_exact(2) {
+    for pair in fields.as_chunks::<2>().0 {
         let name = pair[0].text();
         let value = &pair[1];
         let items = value.items().unwrap_or_default();

@@ -138,7 +138,9 @@ fn plain(field: &str, value: &Value) -> Vec<Value> {
 fn key_spec(spec: &Value) -> Vec<Value> {
     let fields = spec.items().unwrap_or_default();
     fields
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .filter(|pair| pair[0].text() != "notes")
         .flat_map(|pair| match pair[0].text().as_str() {
             "flags" => vec![pair[0].clone(), Value::Array(sorted(&pair[1]))],

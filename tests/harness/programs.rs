@@ -134,7 +134,7 @@ pub fn node() -> Result<Command> {
 /// # Errors
 /// When the package is not installed.
 pub fn python_program(name: &str, own: &[PathBuf]) -> Result<Command> {
-    python_with(library("programs/python", name)?, own)
+    old_python_with(&library("programs/python", name)?, own)
 }
 
 /// Like [`python_program`], with LlamaIndex, which has packages of its own.

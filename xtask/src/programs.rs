@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, npm_install, pip_install, pip_install_for_old_python};
-use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_of};
+use crate::setup::{self, npm_install, pip_install_for_old_python};
+use crate::workspace::{Workspace, apt_install, is_installed, output_of};
 
 /// The programs for Python, then the packages that they need.
 const PYTHON: &[&str] = &[
@@ -119,7 +119,7 @@ const PYTHON: &[&str] = &[
     "zstandard==0.26.0",
 ];
 
-/// The same for LlamaIndex, which needs older versions of Python, redis-py and RedisVL.
+/// The same for LlamaIndex, which needs older versions of redis-py and RedisVL.
 const LLAMA_INDEX: &[&str] = &[
     "huggingface-hub==2.8.0",
     "llama-index-vector-stores-redis==0.9.0",
@@ -247,9 +247,13 @@ const PHP: &[(&str, &str)] = &[
 pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let folder = setup::folder(workspace).join("programs");
     debian().context("programs from Debian's packages")?;
-    // Compiled packages fit one version of Python only.
-    let python = version_of("python3").unwrap_or_default();
-    renew(&folder.join("python"), PYTHON, &python, pip_install)?;
+    // The packages for LangChain and LlamaIndex refuse a current Python.
+    renew(
+        &folder.join("python"),
+        PYTHON,
+        "",
+        pip_install_for_old_python,
+    )?;
     renew(
         &folder.join("llama-index"),
         LLAMA_INDEX,

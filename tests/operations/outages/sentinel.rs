@@ -99,6 +99,6 @@ impl Watcher for Sentinel {
 }
 
 fn fields(reply: &Value) -> Fields {
-    let pairs = reply.elements().chunks_exact(2);
+    let pairs = reply.elements().as_chunks::<2>().0.iter();
     pairs.map(|pair| (pair[0].text(), pair[1].text())).collect()
 }
