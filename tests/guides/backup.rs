@@ -258,7 +258,8 @@ pub(crate) fn damaged_backup(site: &Site) -> Result<()> {
     db1.client()?.expect("SET last write", "+OK\r\n")?;
     db1.run(
         "mkdir /mnt/backups; cp -a $(redis-cli -e HOTBACKUP monday) /mnt/backups
-         truncate --size -3 $(ls -v /mnt/backups/monday/appendonlydir/*.incr.aof | tail -n 1)",
+         file=$(ls -v /mnt/backups/monday/appendonlydir/*.incr.aof | tail -n 1)
+         truncate --size $(grep -abo write $file | tail -n 1 | cut -d: -f1) $file",
     )?;
 
     let [_, stop, _, _] = blocks(RESTORE)?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::SCRIPTS;
 use crate::kafka::maven_install;
 use crate::programs::renew;
-use crate::setup::{self, conda_install};
+use crate::setup;
 use crate::workspace::{Workspace, output_of, program, require};
 
 /// Each library for Java gets a folder of its own, because they need different versions of Netty and SLF4J.
@@ -31,8 +31,6 @@ const SPRING_SESSION: &[&str] = &[
     "org.apache.commons:commons-pool2:2.13.1",
 ];
 
-/// The compiler of Debian 12 is too old for go-redis and rueidis.
-const GO: &str = "go-nocgo=1.26.3";
 /// The packages that the programs import. `failover/go.mod` has their versions.
 const GO_PACKAGES: &str = "github.com/FZambia/sentinel github.com/gomodule/redigo/redis \
     github.com/redis/go-redis/v9 github.com/redis/rueidis";
@@ -46,15 +44,12 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
         renew(&folder.join(name), artifacts, "", maven_install).context(*name)?;
     }
 
-    let install_go = |folder: &Path, _: &[&str]| conda_install(folder, GO);
-    renew(&folder.join("go"), &[GO], "", install_go).context("Go")?;
     build_go_packages(workspace, &folder).context("the libraries for Go")
 }
 
 /// Downloads and compiles the packages, into the caches that `failover.sh` uses.
 fn build_go_packages(workspace: &Workspace, folder: &Path) -> Result<()> {
-    let mut go = program("env", "CGO_ENABLED=0 GOTOOLCHAIN=local");
-    go.arg(folder.join("go/bin/go"));
+    let mut go = program("env", "CGO_ENABLED=0 GOTOOLCHAIN=local go");
     go.args(["build", "-modcacherw"]);
     go.args(GO_PACKAGES.split_whitespace());
     go.env("GOMODCACHE", folder.join("go-modules"));
