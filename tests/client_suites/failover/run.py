@@ -306,7 +306,7 @@ def fill(port):
 
 def run(scenario, shard, programs):
     faults = faults_of(scenario)
-    chosen = os.environ.get("DOVETAIL_CLIENTS", "").split()
+    chosen = os.environ.get("DOVETAIL_LIBRARIES", "").split()
     wanted = [example for example in examples(scenario) if example.name in chosen or not chosen]
     built = [(example, build(example)) for example in wanted]
 

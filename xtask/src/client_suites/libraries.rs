@@ -2,6 +2,7 @@
 //!
 //! The suite has no network, and compiles its programs itself, because it takes most of them from the guide.
 
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -10,7 +11,7 @@ use super::SCRIPTS;
 use crate::kafka::maven_install;
 use crate::programs::renew;
 use crate::setup;
-use crate::workspace::{Workspace, output_of, program, require};
+use crate::workspace::{Workspace, output_of, program, remove_folder, require};
 
 /// Each library for Java gets a folder of its own, because they need different versions of Netty and SLF4J.
 const JAVA: &[(&str, &[&str])] = &[
@@ -44,7 +45,15 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
         renew(&folder.join(name), artifacts, "", maven_install).context(*name)?;
     }
 
+    link_go(&folder.join("go")).context("Go")?;
     build_go_packages(workspace, &folder).context("the libraries for Go")
+}
+
+/// Makes `link` point to the installed Go. The suite's `PATH` has only Debian's, which is too old for go-redis and rueidis.
+fn link_go(link: &Path) -> Result<()> {
+    let root = output_of(&mut program("go", "env GOROOT"))?;
+    remove_folder(link)?;
+    Ok(symlink(root.trim(), link)?)
 }
 
 /// Downloads and compiles the packages, into the caches that `failover.sh` uses.
