@@ -15,7 +15,7 @@ groups:
 
       # Clients get errors, or data are at risk.
       - alert: DovetailFailing
-        expr: dovetail_condition{name=~"clients-refused|writes-refused|not-linearizable|slots-undecided|replica-stopped|tiered-replica-stopped|tiered-failed|tiered-read-errors|log-failed|index-waits-for-memory"} == 1
+        expr: dovetail_condition{name=~"clients-refused|writes-refused|script-blocks|not-linearizable|slots-undecided|replica-stopped|tiered-replica-stopped|tiered-failed|tiered-read-errors|log-failed|index-waits-for-memory"} == 1
         for: 30s
         labels:
           severity: critical
@@ -25,7 +25,7 @@ groups:
 
       # All other conditions. One command of 10 ms raises slow-commands for a minute, so that one is left out.
       - alert: DovetailDegraded
-        expr: dovetail_condition{name!~"clients-refused|writes-refused|not-linearizable|slots-undecided|replica-stopped|tiered-replica-stopped|tiered-failed|tiered-read-errors|log-failed|index-waits-for-memory", name!~"slow-commands|replica-behind"} == 1
+        expr: dovetail_condition{name!~"clients-refused|writes-refused|script-blocks|not-linearizable|slots-undecided|replica-stopped|tiered-replica-stopped|tiered-failed|tiered-read-errors|log-failed|index-waits-for-memory", name!~"slow-commands|replica-behind"} == 1
         for: 5m
         labels:
           severity: warning

@@ -21,6 +21,7 @@ one_poller! {
     a_replica_ignores_nonsense_from_its_primary,
     a_replica_keeps_its_data_if_a_large_module_value_cannot_be_loaded,
     a_wrong_masterauth_is_logged_and_can_be_corrected,
+    a_missing_masterauth_is_named_on_a_replica_and_in_a_failover,
     a_replica_can_log_in_as_a_user_with_few_rights,
     a_server_that_follows_itself_or_its_own_replica_still_serves_clients,
     a_replica_disconnects_from_a_silent_primary_and_reconnects,
@@ -174,6 +175,33 @@ fn a_wrong_masterauth_is_logged_and_can_be_corrected(setup: &Setup) -> Result<()
     ensure!(field(&mut client, "master_link_status")? == "down");
     client.expect("CONFIG SET masterauth right", "+OK\r\n")?;
     await_replication(&replica)
+}
+
+fn a_missing_masterauth_is_named_on_a_replica_and_in_a_failover(setup: &Setup) -> Result<()> {
+    const REPLY: &str = "MASTER refuses replication: '-NOAUTH";
+    const CAUSE: &str =
+        "it requires a password, and masterauth is not set. What to do: Set masterauth";
+    let launch = quick_replication(setup.launch());
+    let mut primary = launch.clone().option("requirepass", "right").start()?;
+    let mut replica = launch.start()?;
+
+    replicate_from(&replica, primary.port())?;
+    replica.wait_log(REPLY)?;
+    replica.wait_log(CAUSE)?;
+    let mut of_replica = replica.client()?;
+    of_replica.expect("CONFIG SET masterauth right", "+OK\r\n")?;
+    await_replication(&replica)?;
+    replica.wait_log("Over (primary-login-failed)")?;
+
+    of_replica.expect("CONFIG SET requirepass right", "+OK\r\n")?;
+    let mut client = primary.client()?;
+    client.expect("AUTH right", "+OK\r\n")?;
+    until("the primary starts a failover", || {
+        Ok((!client.say("FAILOVER")?.is_error()).then_some(()))
+    })?;
+    primary.wait_log(REPLY)?;
+    primary.wait_log(CAUSE)?;
+    client.expect("SET key value", "+OK\r\n")
 }
 
 /// The user has only the rights that the documentation of Redis gives to replicas.

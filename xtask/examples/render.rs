@@ -15,7 +15,7 @@ use clap_complete::Shell;
 use dovetail_command::{CommandTable, docs};
 use dovetail_commands::FAMILIES;
 use dovetail_config as config;
-use dovetail_engine::MODULES;
+use dovetail_engine::{MODULES, search};
 use dovetail_seam::log_event;
 use dovetail_server::{Backends, command_line};
 
@@ -29,6 +29,7 @@ const TEXTS: &[Text] = &[
     ("config", || Backends::default().config_reference()),
     ("commands", commands),
     ("log-events", log_event::render_markdown),
+    ("alerts", || dovetail_core::render_alerts(search::ALERTS)),
     ("command-names", command_names),
     ("ignored-directives", config::render_ignored),
     ("server-manual", || manual(command_line::server::command())),

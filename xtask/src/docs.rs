@@ -16,6 +16,7 @@ const GENERATED: &[(&str, &str)] = &[
     ("docs/config.md", "config"),
     ("docs/commands.md", "commands"),
     ("docs/operations/log-events.md", "log-events"),
+    ("docs/operations/alerts.md", "alerts"),
 ];
 
 /// The folder of the manual pages, the completions for shells and the notices. Only packages need them, so git ignores it.

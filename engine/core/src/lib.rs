@@ -52,6 +52,7 @@ mod tracking;
 mod transaction;
 
 pub use crate::persistence::SnapshotCheck;
+pub use alerts::render_alerts;
 pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
 pub use dovetail_command::ctx::MonotonicClock;
 pub use http::endpoint::HttpEndpoint;

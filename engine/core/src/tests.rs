@@ -1,6 +1,7 @@
 //! Tests of the engine with several connections, where the test plays the poller and the clients.
 
 mod acl;
+mod alerts;
 mod broken_links;
 mod budget;
 mod busy_server;

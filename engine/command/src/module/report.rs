@@ -113,11 +113,22 @@ pub struct Report {
     pub info_fields: Vec<(&'static str, u64)>,
 }
 
+/// The fixed texts of an alert. The log, INFO, the status page and the guide all take them from here.
+#[derive(Clone, Copy, Debug)]
+pub struct AlertType {
+    /// The name, such as `index-failures`. It never changes, because alerting rules use it.
+    pub name: &'static str,
+    /// When the alert fires, in Markdown. Only the guide shows this, so it may link to pages in `docs/operations`.
+    pub meaning: &'static str,
+    /// What the operator should do, in whole sentences. The only markup is backticks around commands and directives.
+    pub remedy: &'static str,
+}
+
 /// A condition at which an operator should look.
 #[derive(Clone, Debug)]
 pub struct Condition {
-    /// The name, such as `index-failures`. It never changes, because alerting rules use it.
-    pub name: &'static str,
-    /// While the condition holds: what has happened, and what helps.
+    /// The alert that it raises.
+    pub alert: &'static AlertType,
+    /// While the condition holds: what has happened, with the numbers that show it.
     pub text: Option<String>,
 }

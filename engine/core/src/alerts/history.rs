@@ -2,8 +2,12 @@
 //!
 //! `alerts` checks once a second which conditions hold. Code that shows the list only reads it.
 
+use super::table::ALERTS;
+use crate::replication::LoginRefusal;
 use dovetail_base::Micros;
+use dovetail_command::module::report::AlertType;
 use std::collections::VecDeque;
+use std::fmt;
 
 /// The time between two checks of all conditions.
 const PERIOD: Micros = Micros::from_secs(1);
@@ -17,6 +21,36 @@ pub(crate) struct Alert {
     pub(crate) name: &'static str,
     /// The message for operators: the problem and the numbers that show it.
     pub(crate) text: String,
+    /// See [`AlertType::remedy`].
+    pub(crate) remedy: &'static str,
+}
+
+impl Alert {
+    pub(super) fn new(alert: &AlertType, text: &str) -> Self {
+        Self {
+            name: alert.name,
+            // The text may end with another component's error, which may be a sentence.
+            text: text.trim_end_matches('.').to_owned(),
+            remedy: alert.remedy,
+        }
+    }
+}
+
+/// The problem and its remedy as plain text.
+impl fmt::Display for Alert {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let remedy = self.remedy.replace('`', "");
+        write!(out, "{}. What to do: {remedy}", self.text)
+    }
+}
+
+/// A login to a primary that has failed.
+#[derive(Debug)]
+pub(super) struct FailedLogin {
+    /// The primary's host and port.
+    pub(super) server: String,
+    pub(super) refusal: LoginRefusal,
+    at: Micros,
 }
 
 /// The problems that exist now and that an operator should look at, the most severe first.
@@ -28,6 +62,8 @@ pub(crate) struct Alerts {
     next_check: Micros,
     /// The counters at each check of the last minute.
     history: VecDeque<Counters>,
+    /// It is kept here because it must outlive the role: a FAILOVER whose login fails makes the server a primary again.
+    failed_login: Option<FailedLogin>,
 }
 
 /// A sample of the server's counters. The checks compare two samples to find what happened in the last minute.
@@ -61,13 +97,33 @@ impl Alerts {
 
     /// The names of all conditions, whether they hold or not.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
-        let own = super::CHECKS.iter().map(|(name, _)| *name);
+        let own = ALERTS.iter().map(|row| row.alert.name);
         own.chain(self.module_names.iter().copied())
     }
 
     /// The counters of the checks of the last minute, the newest first.
     pub(super) fn newest_counters(&self) -> impl Iterator<Item = &Counters> {
         self.history.iter().rev()
+    }
+
+    /// Notes that the primary `server` has refused this server's login.
+    pub(crate) fn note_failed_login(&mut self, server: String, refusal: LoginRefusal, at: Micros) {
+        self.failed_login = Some(FailedLogin {
+            server,
+            refusal,
+            at,
+        });
+    }
+
+    /// Notes that a primary has accepted this server as its replica.
+    pub(crate) fn note_successful_login(&mut self) {
+        self.failed_login = None;
+    }
+
+    /// The last login to a primary, if it has failed within the last minute.
+    pub(super) fn recent_failed_login(&self, now: Micros) -> Option<&FailedLogin> {
+        let is_recent = |login: &&FailedLogin| now.minus(login.at) < PERIOD.times(RECENT as u64);
+        self.failed_login.as_ref().filter(is_recent)
     }
 
     /// Whether it is time to check the conditions again.

@@ -17,12 +17,8 @@ const BLOCKING_PERCENT: u64 = 10;
 
 pub(super) fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {
     let cause = match view.replica_stop.as_ref()? {
-        Refusal::Failed(error) => {
-            format!("cannot be written: {error}. Free some space in tiered-dir, or repair its disk")
-        }
-        Refusal::Full | Refusal::Busy => {
-            "have reached tiered-max-disk. Raise that, or maxmemory".to_owned()
-        }
+        Refusal::Failed(error) => format!("cannot be written: {error}"),
+        Refusal::Full | Refusal::Busy => "have reached tiered-max-disk".to_owned(),
     };
     Some(format!(
         "This replica takes no data from its primary and falls behind, because memory is full and cold values {cause}"
@@ -32,38 +28,35 @@ pub(super) fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {
 /// The condition stays listed for a minute after a failure. On a full disk, the store works again each time that it has
 /// reclaimed some space, so the condition would otherwise come and go.
 pub(super) fn failed(view: &CheckInput<'_, '_>) -> Option<String> {
-    const REMEDY: &str = "Free some space in tiered-dir, or repair its disk";
     if let Some(Refusal::Failed(error)) = view.ctx.keyspace.tier()?.refusal() {
         return Some(format!(
-            "Cold values cannot be written, so writes get errors while memory is full: {error}. {REMEDY}"
+            "Cold values cannot be written, so writes get errors while memory is full: {error}"
         ));
     }
     let count = view.growth(|counters| counters.cold_write_failures)?;
     Some(format!(
-        "Writing cold values has failed {count} times in the last minute; the log says why. {REMEDY}"
+        "Writing cold values has failed {count} times in the last minute; the log says why"
     ))
 }
 
 pub(super) fn read_errors(view: &CheckInput<'_, '_>) -> Option<String> {
     let count = view.growth(|counters| counters.cold_read_errors)?;
     Some(format!(
-        "{count} reads of cold values have failed in the last minute. Check the disk of tiered-dir. Switch to a \
-         replica, or delete the keys that get IOERR: snapshots fail while they exist"
+        "{count} reads of cold values have failed in the last minute"
     ))
 }
 
 /// A full store is reported only if writes get errors. A cache that evicts keys at its limit works as intended.
 pub(super) fn full(view: &CheckInput<'_, '_>) -> Option<String> {
-    const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
     let tier = view.ctx.keyspace.tier()?;
     let config = &view.ctx.config;
     let refuses = view.ctx.keyspace.protects_all_keys();
     if tier.refusal() == Some(Refusal::Full)
         && (refuses || view.growth(|counters| counters.out_of_memory).is_some())
     {
-        return Some(format!(
-            "The cold values have reached tiered-max-disk, so they cannot make room in memory. {REMEDY}"
-        ));
+        let text =
+            "The cold values have reached tiered-max-disk, so they cannot make room in memory";
+        return Some(text.to_owned());
     }
 
     let percent = (tier.sizes().live_bytes * 100).checked_div(config.tiered.max_disk)?;
@@ -71,7 +64,7 @@ pub(super) fn full(view: &CheckInput<'_, '_>) -> Option<String> {
     let will_refuse = refuses || view.ctx.keyspace.protects_most_keys();
     (will_refuse && percent >= NEARLY_FULL_PERCENT).then(|| {
         format!(
-            "The cold values take {percent}% of tiered-max-disk; at about two thirds, writes get errors. {REMEDY}"
+            "The cold values take {percent}% of tiered-max-disk; at about two thirds, writes get errors"
         )
     })
 }
@@ -86,7 +79,7 @@ pub(super) fn keys_fill_memory(view: &CheckInput<'_, '_>) -> Option<String> {
     (percent >= KEYS_PERCENT).then(|| {
         format!(
             "Keys and their tables take {percent}% of maxmemory, so few values are in memory and most requests wait \
-             for the disk. Raise maxmemory, or store fewer keys"
+             for the disk"
         )
     })
 }
@@ -101,8 +94,7 @@ pub(super) fn slow(view: &CheckInput<'_, '_>) -> Option<String> {
         / 1000;
     (millis >= SLOW_WAIT_MILLIS).then(|| {
         format!(
-            "In the last minute, a wait for the disk of the cold values took {millis} ms on average. Find out what \
-             else uses the disk of tiered-dir, or raise maxmemory"
+            "In the last minute, a wait for the disk of the cold values took {millis} ms on average"
         )
     })
 }
@@ -110,16 +102,14 @@ pub(super) fn slow(view: &CheckInput<'_, '_>) -> Option<String> {
 pub(super) fn blocking(view: &CheckInput<'_, '_>) -> Option<String> {
     let percent = view.percent(|counters| counters.blocking_read_us, BLOCKING_PERCENT)?;
     Some(format!(
-        "For {percent}% of the last minute, all clients waited while cold values were read. Pass all keys of scripts \
-         as KEYS, ask for fewer or smaller values at a time, or raise maxmemory"
+        "For {percent}% of the last minute, all clients waited while cold values were read"
     ))
 }
 
 pub(super) fn without_maxmemory(view: &CheckInput<'_, '_>) -> Option<String> {
     let config = &view.ctx.config;
     view.ctx.keyspace.tier()?;
-    let text =
-        "tiered-store has no effect without maxmemory: all values stay in memory. Set maxmemory";
+    let text = "tiered-store has no effect without maxmemory: all values stay in memory";
     (config.memory.maxmemory.bytes == 0 && !config.tiered.spill_all).then(|| text.to_owned())
 }
 
@@ -134,6 +124,6 @@ pub(super) fn unsaved(view: &CheckInput<'_, '_>) -> Option<String> {
         || ctx.server.replication.has_link();
     let is_cache = !view.ctx.keyspace.protects_keys();
     let text = "A restart loses all data, also the cold values on disk: this server saves nothing and has no \
-                replica. Set appendonly yes or save points, or add a replica";
+                replica";
     (!is_saved && !is_copied && !is_cache && !config.tiered.spill_all).then(|| text.to_owned())
 }

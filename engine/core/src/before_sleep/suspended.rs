@@ -11,7 +11,7 @@ use crate::persistence::next_aof_flush;
 use crate::replication::next_election_step;
 use crate::scripting::is_script_ready;
 use crate::tracking::send_broadcasts;
-use crate::{Engine, NEVER};
+use crate::{Engine, NEVER, alerts};
 use dovetail_base::Micros;
 
 impl Engine {
@@ -44,6 +44,7 @@ impl Engine {
         }
 
         self.store_driver.drive_store(server);
+        alerts::check_during_suspension(server);
         self.serve_other_clients();
         self.close_clients();
         end_turns(&mut self.server);

@@ -232,7 +232,7 @@ fn doctor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let usage = Usage::of(ctx, &facts);
     let problems = ctx.server.stats.alerts().present().iter();
     let problems = problems.filter(|alert| alert.name.starts_with("tiered-"));
-    let problems = problems.map(|alert| format!("* Tiering: {}.\n", alert.text));
+    let problems = problems.map(|alert| format!("* Tiering: {alert}\n"));
     let text = diagnosis(ctx, &usage, facts.rss, problems.collect()) + &where_values_are(ctx);
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())

@@ -42,6 +42,7 @@ pub(crate) use quorum::{has_member_login, is_discovery_channel};
 pub(crate) use quorum::{is_busy_notice, on_busy_notice, throttle_writers};
 pub(crate) use replica::apply::{execute_received, has_arg};
 pub(crate) use replica::disconnect::reconnect_to_primary;
+pub(crate) use replica::handshake::LoginRefusal;
 pub use replica::handshake::{Handshake, HandshakeEvent, ReplicaInfo};
 pub(crate) use replica::primary_state::{PrimaryConn, Upstream};
 pub(crate) use replica::received_stream::Stream;

@@ -43,6 +43,7 @@ use dovetail_seam::index::Steps;
 use std::cell::RefCell;
 use std::rc::Rc;
 
+pub use catalog::ALERTS;
 pub use dovetail_indexes::INDEXES;
 
 /// The module, under the name that clients look for.

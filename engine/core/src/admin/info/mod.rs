@@ -217,7 +217,7 @@ pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
 /// Writes an INFO field for each current problem that needs an operator's attention, the worst first.
 fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
     for condition in view.ctx.server.stats.alerts().present() {
-        out.put(condition.name, &condition.text);
+        out.put(condition.name, condition);
     }
 }
 

@@ -67,7 +67,7 @@ fn conditions(view: &View<'_, '_>) -> Value {
     let present = view.ctx.server.stats.alerts().present();
     present
         .iter()
-        .map(|condition| json!(condition.text))
+        .map(|condition| json!(condition.to_string()))
         .collect()
 }
 

@@ -229,6 +229,9 @@ impl Follower {
                 return;
             }
             ConnectionEvent::Received(bytes) => {
+                if primary.is_online() || primary.is_syncing() {
+                    primary.last_data = Some(now.monotonic);
+                }
                 server.stats.add(Counter::ReplBytesIn, bytes.len() as u64);
                 if let Some(conn) = server.clients.get_mut(PRIMARY) {
                     conn.session_mut().note_input(bytes.len(), now.monotonic);
@@ -515,6 +518,7 @@ fn on_handshake_event(
         HandshakeEvent::Wait | HandshakeEvent::SyncSent => {}
         HandshakeEvent::Done => end_handshake(server, ticket)?,
         HandshakeEvent::Continue(id) => {
+            server.stats.alerts_mut().note_successful_login();
             end_promotion(server);
             begin_repair(server);
             if let Some(id) = id.filter(|id| *id != server.replication.history.id) {
@@ -537,6 +541,7 @@ fn on_handshake_event(
             begin_streaming(server, ticket);
         }
         HandshakeEvent::FullResync(id, offset) => {
+            server.stats.alerts_mut().note_successful_login();
             end_promotion(server);
             let own_id = server.replication.id();
             if let Some(primary) = server.replication.primary_mut() {
@@ -559,9 +564,23 @@ fn on_handshake_event(
             let line = format!("Failover target rejected psync request: {why}");
             return Err(PrimaryLost::new(line));
         }
-        HandshakeEvent::Failed(why) => return Err(PrimaryLost::new(why)),
+        HandshakeEvent::Failed(why) => {
+            report_refused_login(server);
+            return Err(PrimaryLost::new(why));
+        }
     }
     Ok(())
+}
+
+/// Raises an alert if the handshake has failed at the login.
+fn report_refused_login(server: &mut ServerState) {
+    if let Some(primary) = server.replication.primary()
+        && let Some(refusal) = primary.handshake().and_then(|it| it.login_refusal)
+    {
+        let address = format!("{}:{}", primary.host.to_text(), primary.port);
+        let alerts = server.stats.alerts_mut();
+        alerts.note_failed_login(address, refusal, server.now.monotonic);
+    }
 }
 
 /// Begins to read the stream of changes from the primary.

@@ -123,6 +123,14 @@ impl OfferReply {
     }
 }
 
+/// Why a primary does not let a replica in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoginRefusal {
+    NoPassword,
+    WrongPassword,
+    NoPermission,
+}
+
 /// A handshake in progress.
 #[derive(Debug, Default)]
 pub struct Handshake {
@@ -139,6 +147,8 @@ pub struct Handshake {
     pub(in crate::replication) offer_reply: Option<OfferReply>,
     /// The reply to this replica's last report, until it is taken.
     pub(in crate::replication) quorum_reply: Option<Vec<u8>>,
+    /// Set if the handshake has failed at the login.
+    pub(super) login_refusal: Option<LoginRefusal>,
     /// Whether the primary has shown that it is busy with a save, a script or a load.
     pub(super) is_primary_busy: bool,
     /// Whether this replica has sent a report, and no PSYNC yet.
@@ -338,6 +348,13 @@ impl Handshake {
         self.is_primary_busy |= line.starts_with(b"-BUSY") || line.starts_with(b"-LOADING");
 
         match self.requests.pop_front() {
+            // The reply to PSYNC would never come: before a login, a server closes the connection at a request with as
+            // many arguments as the list of capabilities has.
+            Some(Request::Ping)
+                if line.starts_with(b"-NOAUTH") && !self.requests.contains(&Request::Auth) =>
+            {
+                return self.refused(LoginRefusal::NoPassword, &line_text());
+            }
             Some(Request::Ping) if is_error && !is_auth_required(line) => {
                 return HandshakeEvent::Failed(format!(
                     "Error reply to PING from master: '{}'",
@@ -345,10 +362,7 @@ impl Handshake {
                 ));
             }
             Some(Request::Auth) if is_error => {
-                return HandshakeEvent::Failed(format!(
-                    "Unable to AUTH to MASTER: {}",
-                    line_text()
-                ));
+                return self.refused(LoginRefusal::WrongPassword, &line_text());
             }
             Some(Request::Promotion) if is_error => {
                 return HandshakeEvent::PromotionRejected(line_text());
@@ -416,9 +430,8 @@ impl Handshake {
             [b"-NOMASTERLINK" | b"-LOADING", ..] => {
                 HandshakeEvent::RetryLater(line_text.to_owned())
             }
-            [code, ..] if code.starts_with(b"-NOAUTH") || code.starts_with(b"-NOPERM") => {
-                HandshakeEvent::Failed(format!("MASTER refuses replication: '{line_text}'"))
-            }
+            [b"-NOAUTH", ..] => self.refused(LoginRefusal::NoPassword, line_text),
+            [b"-NOPERM", ..] => self.refused(LoginRefusal::NoPermission, line_text),
             // Any other error may mean that the primary does not know PSYNC: fall back to SYNC.
             [code, ..] if code.starts_with(b"-") => {
                 out.extend_from_slice(b"SYNC\r\n");
@@ -427,6 +440,17 @@ impl Handshake {
             }
             _ => bad(),
         }
+    }
+
+    /// Ends the handshake because the primary has refused the login with `reply`.
+    fn refused(&mut self, refusal: LoginRefusal, reply: &str) -> HandshakeEvent {
+        self.login_refusal = Some(refusal);
+        HandshakeEvent::Failed(match refusal {
+            LoginRefusal::WrongPassword => format!("Unable to AUTH to MASTER: {reply}"),
+            LoginRefusal::NoPassword | LoginRefusal::NoPermission => {
+                format!("MASTER refuses replication: '{reply}'")
+            }
+        })
     }
 }
 

@@ -192,8 +192,10 @@ pub(crate) struct Upstream {
     pub(in crate::replication) peer: Option<Endpoint>,
     /// The connection.
     pub(in crate::replication) conn: PrimaryConn,
-    /// When the primary last sent something.
+    /// When the primary last sent something, or a connection to it began or ended. Timeouts count from here.
     pub(in crate::replication) last_heard: Micros,
+    /// When the primary last sent a change, a PING or a part of its snapshot. `None` if it never has.
+    pub(super) last_data: Option<Micros>,
     /// When the primary was last heard while it was busy or sent a snapshot, on a connection that has failed since.
     pub(in crate::replication) last_busy: Micros,
     /// How long an attempt to connect may take, unless `repl-timeout` is shorter.
@@ -261,6 +263,7 @@ impl Upstream {
             peer: None,
             conn: PrimaryConn::Down(now),
             last_heard: now,
+            last_data: None,
             last_busy: now,
             connect_timeout: FIRST_CONNECT_TIMEOUT,
             down_since: now,
@@ -538,6 +541,7 @@ impl Upstream {
         self.data_loss_policy = DataLossPolicy::Nothing;
         self.set_aside = SetAside::NotBegun;
         self.online_since = now;
+        self.last_data = Some(now);
         self.last_heard = now;
     }
 
@@ -696,6 +700,18 @@ impl Upstream {
         (!self.is_online()).then(|| now.minus(self.down_since).as_secs())
     }
 
+    /// How long ago the primary last sent data, in seconds. `None` if it never has.
+    #[must_use]
+    pub(crate) fn silent_secs(&self, now: Micros) -> Option<u64> {
+        self.last_data.map(|then| now.minus(then).as_secs())
+    }
+
+    /// Whether the replica is online and has not paused reading, so that a silence is not its own doing.
+    #[must_use]
+    pub(crate) fn is_reading_changes(&self) -> bool {
+        matches!(&self.conn, PrimaryConn::Online(_, stream) if !stream.is_paused)
+    }
+
     /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
     pub(crate) fn stop_reason(&self) -> Option<&str> {
         self.stop_reason.as_deref()
@@ -722,7 +738,7 @@ impl Upstream {
         &self.conn
     }
 
-    /// When the primary last sent something.
+    /// When the primary last sent something, or a connection to it began or ended.
     pub(crate) const fn last_heard(&self) -> Micros {
         self.last_heard
     }

@@ -55,6 +55,7 @@ pub(crate) use fields::Failures;
 pub(crate) use index::{Index, TableBytes};
 pub(crate) use originals::Originals;
 pub(crate) use read_ahead::QueryAhead;
+pub use report::ALERTS;
 pub(crate) use source::{DIALECT_OF_ARRAYS, DIALECT_OF_FIRST_MATCH, KEY_STEPS, Source};
 pub(crate) use view::{Access, Counter, DENSE, Data, LOOKUP, View};
 

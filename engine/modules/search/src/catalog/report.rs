@@ -4,7 +4,9 @@
 
 use super::{Catalog, DB, Index};
 use dovetail_base::Micros;
-use dovetail_command::module::report::{Audience, Condition, Item, Metric, Report, Unit};
+use dovetail_command::module::report::{
+    AlertType, Audience, Condition, Item, Metric, Report, Unit,
+};
 use dovetail_dataset::keyspace::Keyspace;
 use std::cell::Ref;
 use std::cmp::Reverse;
@@ -12,6 +14,23 @@ use std::collections::BTreeMap;
 
 /// An alert about failures stays for so long after the last one.
 const ALERT_TIME: Micros = Micros::from_secs(60);
+
+/// The alerts that search can raise.
+pub const ALERTS: &[&AlertType] = &[&WAITS_FOR_MEMORY, &FAILURES];
+
+const WAITS_FOR_MEMORY: AlertType = AlertType {
+    name: "index-waits-for-memory",
+    meaning: "A search index does not fit within `maxmemory`, so its queries fail. See \
+        [Search](../search.md#while-an-index-is-built).",
+    remedy: "Raise `maxmemory`, delete data, or drop an index.",
+};
+
+const FAILURES: AlertType = AlertType {
+    name: "index-failures",
+    meaning: "A value did not fit its field in the last minute, so searches do not find it. An invalid vector keeps its \
+        whole document out of the index.",
+    remedy: "Find the index in `INFO search`, and the last key and its error in `FT.INFO`. Correct the value or the schema.",
+};
 
 const fn metric(name: &'static str, unit: Unit, help: &'static str) -> Metric {
     Metric { name, unit, help }
@@ -272,20 +291,18 @@ impl Catalog {
         let waiting = Some(self.blocked_scans(keyspace)).filter(|count| *count > 0);
         vec![
             Condition {
-                name: "index-waits-for-memory",
+                alert: &WAITS_FOR_MEMORY,
                 text: waiting.map(|count| {
                     format!(
-                        "{count} search indexes cannot be built within maxmemory, so their queries fail. Raise maxmemory, \
-                         delete data, or drop an index"
+                        "{count} search indexes cannot be built within maxmemory, so their queries fail"
                     )
                 }),
             },
             Condition {
-                name: "index-failures",
+                alert: &FAILURES,
                 text: failing.map(|count| {
                     format!(
-                        "Indexing a document has failed {count} times recently, so searches miss its invalid values. INFO search \
-                         names the indexes, and FT.INFO the last key and its error"
+                        "Indexing a document has failed {count} times recently, so searches miss its invalid values"
                     )
                 }),
             },
