@@ -1,10 +1,8 @@
-//! Tests with unmodified clients: redis-py, ioredis, node-redis, redis-cli, redis-benchmark
-//! and an emulated DOM.
+//! Tests with unmodified clients: redis-py, ioredis, node-redis, redis-cli and redis-benchmark.
 
 #![forbid(unsafe_code)]
 
 mod applications;
 mod encrypted;
 mod libraries;
-mod page;
 mod tools;

@@ -17,7 +17,11 @@ pub(crate) struct Visitor(TcpStream);
 
 impl Visitor {
     pub(crate) fn connect(port: u16) -> Result<Self> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).context("metrics-port")?;
+        Self::connect_to(([127, 0, 0, 1], port).into())
+    }
+
+    fn connect_to(address: SocketAddr) -> Result<Self> {
+        let stream = TcpStream::connect(address).context("metrics-port")?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Self(stream))
@@ -164,14 +168,16 @@ fn the_port_can_be_opened_and_closed_at_runtime(setup: &Setup) -> Result<()> {
         "it listens only on metrics-bind"
     );
     client.expect("CONFIG SET metrics-bind 127.0.0.2", "+OK\r\n")?;
-    drop(TcpStream::connect(other)?);
-    ensure!(
-        visitor.get("/livez")?.1 == "ok\n",
-        "a connection stays open"
-    );
+    ensure!(visitor.get("/livez").is_err(), "the old address answers");
+
+    let mut visitor = Visitor::connect_to(other)?;
+    ensure!(visitor.get("/livez")?.1 == "ok\n");
     let taken = client.say(&format!("CONFIG SET metrics-port {}", server.port()))?;
     ensure!(taken.is_error(), "{taken}");
+    ensure!(visitor.get("/livez")?.1 == "ok\n", "nothing has changed");
+
     client.expect("CONFIG SET metrics-port 0", "+OK\r\n")?;
+    ensure!(visitor.get("/livez").is_err(), "the closed port answers");
     until("the port is closed", || {
         Ok(TcpStream::connect(other).is_err().then_some(()))
     })?;

@@ -16,13 +16,8 @@ use crate::{kafka, redis};
 
 const REDIS_PY: &str = "8.1.0";
 
-/// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and an
-/// emulation of a browser's DOM.
-const NODE: &[(&str, &str)] = &[
-    ("ioredis", "5.8.2"),
-    ("redis", "6.4.0"),
-    ("happy-dom", "21.0.4"),
-];
+/// The packages for Node, with their versions: ioredis, and node-redis, whose package is called redis.
+const NODE: &[(&str, &str)] = &[("ioredis", "5.8.2"), ("redis", "6.4.0")];
 
 /// The folder of Redis and the client libraries: `redis/bin` and `redis88/bin` have the programs, PYTHONPATH contains
 /// `python/`, and `node/` has the `node_modules`.

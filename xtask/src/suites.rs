@@ -13,6 +13,8 @@ pub(crate) enum Program {
     CargoWithCgroups,
     /// The same cargo, for tests that serve a loop device through FUSE. Without those, the suite is not run.
     CargoWithFuse,
+    /// The same cargo, for tests that open a page in a browser. Without `chromium` on the PATH, the suite is not run.
+    CargoWithChromium,
     /// This program.
     Xtask,
     /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
@@ -176,7 +178,7 @@ macro_rules! unselected {
     () => {
         concat!(
             "--test differential --test operations --test clients --test sentinel --test cluster --test fuzz",
-            " --test replication-log --test stress --test small-machine"
+            " --test replication-log --test stress --test small-machine --test status-page"
         )
     };
 }
@@ -493,6 +495,13 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs(SERVERS)
         .long(),
     target!("clients", "do the client libraries work with it?"),
+    suite(
+        "status-page",
+        "does the status page tell the truth in a browser, also in an outage and on a phone?",
+        one!(CargoWithChromium, test_optimized!(), "--test status-page"),
+    )
+    .needs(&["build"])
+    .waits(),
     suite(
         "python",
         "does the Python package work, and do RQ, limits and BullMQ follow the test clock?",

@@ -261,7 +261,8 @@ impl<'a> Runner<'a> {
             Program::Cargo
             | Program::CargoAsRoot
             | Program::CargoWithCgroups
-            | Program::CargoWithFuse => cargo(),
+            | Program::CargoWithFuse
+            | Program::CargoWithChromium => cargo(),
             Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
             Program::Sanitizer => self.sanitizer(),
             Program::LeakySanitizer => {
@@ -384,6 +385,9 @@ fn missing(program: Program) -> Option<String> {
         Program::CargoAsRoot => (!may_mount()).then_some("no right to mount"),
         Program::CargoWithCgroups => missing_for_cgroups(),
         Program::CargoWithFuse => missing_for_fuse(),
+        Program::CargoWithChromium => {
+            (!is_installed("chromium")).then_some("no chromium on the PATH")
+        }
         Program::XtaskAsDebianRoot => client_suites::missing(),
         Program::Miri => (!has_miri()).then_some("no nightly toolchain with Miri"),
     };

@@ -7,6 +7,7 @@ use super::server::HttpServer;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::{ConnId, Micros};
+use dovetail_config::Addresses;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, SocketInfo};
 
@@ -15,6 +16,8 @@ use dovetail_seam::poller::{Event, SocketInfo};
 pub(crate) struct HttpClients {
     http: HttpServer,
     documents: &'static [HttpEndpoint],
+    /// `metrics-port` and `metrics-bind` when the open connections were accepted.
+    accepted_on: (u16, Addresses),
 }
 
 impl HttpClients {
@@ -23,6 +26,7 @@ impl HttpClients {
         Self {
             http: HttpServer::default(),
             documents,
+            accepted_on: (0, Addresses(Vec::new())),
         }
     }
 
@@ -33,12 +37,24 @@ impl HttpClients {
         conn: ConnId,
         socket_info: &SocketInfo,
     ) {
+        self.follow_config(server);
         self.http.on_accepted(
             server.now.monotonic,
             conn,
             socket_info.peer.is_local(),
             &mut server.out.actions,
         );
+    }
+
+    /// Closes all connections if the port or its addresses have changed. They are the only access control, so a client that
+    /// could no longer connect must not go on reading.
+    fn follow_config(&mut self, server: &mut ServerState) {
+        let network = &server.config.network;
+        let (port, addresses) = &self.accepted_on;
+        if *port != network.metrics_port || *addresses != network.metrics_bind {
+            self.accepted_on = (network.metrics_port, network.metrics_bind.clone());
+            self.http.close_all(&mut server.out.actions);
+        }
     }
 
     /// Handles an event, if it concerns an HTTP client.
@@ -94,6 +110,7 @@ impl HttpClients {
             return;
         }
 
+        self.follow_config(server);
         let now = server.now;
         self.http
             .close_overdue(now.monotonic, &mut server.out.actions);

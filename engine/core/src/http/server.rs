@@ -230,6 +230,15 @@ impl HttpServer {
         }
     }
 
+    /// Closes all connections. Requests that wait get no response.
+    pub(super) fn close_all(&mut self, actions: &mut Vec<Action>) {
+        for (conn, connection) in &mut self.connections {
+            if !connection.is_closed() {
+                connection.close(Close::Now, *conn, actions);
+            }
+        }
+    }
+
     /// The oldest waiting request, or why it was refused. `None` if there is none, or if the pause after the last
     /// response is not over.
     pub(super) fn next_request(

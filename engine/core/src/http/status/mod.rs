@@ -62,7 +62,7 @@ pub const HTTP_ENDPOINTS: &[HttpEndpoint] = &[
         media_type: TEXT,
         make: |ctx| match readiness::obstacle(ctx) {
             None => Content::Ok(Bytes::from_static(b"ready\n")),
-            Some(word) => Content::Unavailable(format!("{word}\n").into()),
+            Some(obstacle) => Content::Unavailable(format!("{}\n", obstacle.word()).into()),
         },
     },
 ];

@@ -5,8 +5,8 @@ use super::reports;
 use crate::admin::{InfoFields, SampleValue, View};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
-use crate::readiness;
-use crate::replication::replica_address;
+use crate::readiness::{self, Obstacle};
+use crate::replication::{PrimaryConn, replica_address};
 use crate::stats::{Counter, SlowEntry};
 use crate::tiering::{info::tiered, state};
 use dovetail_command::module::report::{Report, Unit};
@@ -25,13 +25,16 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     let ctx = view.ctx;
     let stats = &ctx.server.stats;
     let certificate = view.certificates.server.as_ref();
+    let obstacle = readiness::obstacle(ctx);
 
     let overview = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "state": readiness::obstacle(ctx).unwrap_or("ready"),
+        "state": obstacle.map_or("ready", Obstacle::word),
+        "why_not_ready": obstacle.map(Obstacle::sentence),
         "poller": stats.poller(),
         "port": ctx.config.network.port,
         "unix_us": ctx.now.unix_us,
+        "started_unix_us": stats.started().unix_us,
         "uptime_us": ctx.now.monotonic.minus(stats.started().monotonic).0,
         "certificate_expires": certificate.map(|certificate| certificate.expires_unix_secs),
         "conditions": conditions(view),
@@ -41,6 +44,7 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
         "memory": memory(view, excess),
         "tiered": tiering(view),
         "modules": modules(ctx),
+        "keys": keys(view),
         "databases": databases(view),
         "hottest_key_percent": stats.hot_keys().hottest_percent(),
         "commands": commands(view),
@@ -67,7 +71,7 @@ fn conditions(view: &View<'_, '_>) -> Value {
     let present = view.ctx.server.stats.alerts().present();
     present
         .iter()
-        .map(|condition| json!(condition.to_string()))
+        .map(|alert| json!({ "name": alert.name, "text": alert.text, "remedy": alert.remedy }))
         .collect()
 }
 
@@ -202,6 +206,16 @@ const fn unit_name(unit: Unit) -> &'static str {
     }
 }
 
+/// The totals of all databases, also those that [`databases`] leaves out.
+fn keys(view: &View<'_, '_>) -> Value {
+    let used = || view.ctx.keyspace.iter().filter(|db| !db.is_empty());
+    json!({
+        "databases": used().count(),
+        "total": used().map(|db| db.len()).sum::<usize>(),
+        "expiring": used().map(|db| db.with_ttl()).sum::<usize>(),
+    })
+}
+
 fn databases(view: &View<'_, '_>) -> Value {
     let all = view.ctx.keyspace.iter().enumerate();
     all.filter(|(_, db)| !db.is_empty())
@@ -252,11 +266,16 @@ fn command_name<'c>(ctx: &'c ServerCtx<'_>, entry: &SlowEntry) -> &'c str {
 /// The link to the primary, if this server is a replica.
 fn primary(view: &View<'_, '_>) -> Option<Value> {
     let primary = view.ctx.server.replication.primary()?;
+    let link = match primary.conn() {
+        PrimaryConn::Online(..) => "connected",
+        _ if primary.is_syncing() => "in a full resync",
+        _ => "not connected",
+    };
     Some(json!({
         "host": primary.host().to_text(),
-        "link": primary.conn().name(),
+        "link": link,
         "port": primary.port(),
-        "silent_secs": view.ctx.now.monotonic.minus(primary.last_heard()).as_secs(),
+        "silent_secs": primary.silent_secs(view.ctx.now.monotonic),
     }))
 }
 
@@ -265,9 +284,16 @@ fn replicas(view: &View<'_, '_>) -> Value {
     let replication = &ctx.server.replication;
     let end = replication.backlog().end();
     Value::from_iter(replication.replicas().servers().map(|replica| {
+        let state = if replica.is_follower() {
+            "online"
+        } else if replica.stage().reads_from_disk() {
+            "catching up"
+        } else {
+            "full resync"
+        };
         json!({
             "address": replica_address(replica, ctx.server.clients).unwrap_or_default(),
-            "state": replica.stage().name().unwrap_or_default(),
+            "state": state,
             "port": replica.port(),
             "lag_secs": replica.lag_secs(ctx.now.monotonic),
             "behind_bytes": end.saturating_sub(replica.acked_offset()),

@@ -2,12 +2,17 @@
 "use strict";
 
 const PERIOD_MS = 1000;
-const RETRY_MS = 3000;
-/** The charts show so many samples, and the tables cover the newest few of them. */
-const KEPT = 121;
-const RECENT = 10;
+/** The server counts as unresponsive if an answer takes longer than this. */
+const LATE_MS = 3000;
+const TIMEOUT_MS = 10000;
+/** The charts cover this time, and the tables the last few seconds of it. */
+const CHART_MS = 120000;
+const RECENT_SECS = 10;
 
+/** The answers, oldest first: when each came (`at`), its counters (`now`), and their growth since the one before (`last`). */
 const samples = [];
+/** The times without an answer, oldest first. While one lasts, its `to` is null. */
+const outages = [];
 let cursor = null;
 
 const $ = (id) => document.getElementById(id);
@@ -61,6 +66,8 @@ function age(secs) {
   if (secs < 2 * 86400) return `${Math.floor(secs / 3600)} h`;
   return `${Math.floor(secs / 86400)} days`;
 }
+
+const ago = (secs) => secs < 1 ? "just now" : `${age(secs)} ago`;
 
 const plural = (number, one, many) => `${count(number)} ${number === 1 ? one : many}`;
 
@@ -126,32 +133,53 @@ function changes(before, now) {
 
 // Whether all is well
 
-const STATES = {
-  loading: "The server is loading its data and refuses most commands",
-  indexing: "The server is building its search indexes, and queries wait",
-  syncing: "This replica is in a full resync with its primary",
-  connecting: "This replica has no connection to its primary, and no data from it",
-  cluster: "This cluster node serves no keys",
-  busy: "A slow script is running, and all other commands are refused",
-  stopping: "The server is stopping",
-};
+const NO_ANSWER_REMEDY = "Check that the process is running and not frozen, and that `metrics-port` is open to this machine. " +
+  "If a slow command blocks the server, `SLOWLOG GET` shows it afterwards.";
 
-/** The alerts, which the server computes itself. */
-function problems({ state, persistence, conditions }) {
-  if (state === "ready") return conditions;
+/** Why the server is not ready, if it is not, and then its alerts. The server provides all the words. */
+function problems({ why_not_ready, persistence, conditions }) {
+  if (!why_not_ready) return conditions;
   const part = persistence.load_total ? ` (${percent(persistence.load_bytes / persistence.load_total)})` : "";
-  return [(STATES[state] ?? state) + part, ...conditions];
+  return [{ text: why_not_ready + part }, ...conditions];
 }
 
-function showVerdict(className, title, problems) {
-  const text = [title, ...problems].join("\n");
-  if ($("verdict").dataset.text === text) return;
-  $("verdict").dataset.text = text;
-  $("verdict").className = className;
-  $("verdict-title").textContent = title;
-  $("problems").replaceChildren(...problems.map((problem) => element("li", problem)));
+/** The list item of a problem, still without its text. */
+function problemItem({ name, remedy }) {
+  const item = element("li");
+  if (name) item.append(element("code", name, "name"));
+  item.append(element("p", "", "problem"));
+  if (remedy) {
+    const parts = remedy.split("`").map((part, at) => at % 2 === 1 ? element("code", part) : part);
+    item.appendChild(element("p", "What to do: ", "remedy")).append(...parts);
+  }
+  return item;
+}
+
+/** Leaves an unchanged text alone, so that a screen reader does not repeat it. */
+function setText(it, text) {
+  if (it.textContent !== text) it.textContent = text;
+}
+
+function showVerdict(title, problems) {
+  const isWell = problems.length === 0;
+  $("verdict").className = isWell ? "well" : "ill";
+  setText($("verdict-title"), title);
+  $("guide").hidden = !problems.some((problem) => problem.name);
+
+  // The numbers in a text change every second. The remedies stay in place, so that the reader can select and copy them.
+  const list = $("problems");
+  const key = JSON.stringify(problems.map(({ name, remedy }) => [name, remedy]));
+  if (list.dataset.key !== key) list.replaceChildren(...problems.map(problemItem));
+  list.dataset.key = key;
+  for (const [at, it] of list.querySelectorAll(".problem").entries()) setText(it, `${problems[at].text}.`);
+
   const port = $("port").textContent;
-  document.title = className === "well" ? `Dovetail ${port}` : `\u26a0 Dovetail ${port}: ${title}`;
+  document.title = isWell ? `Dovetail ${port}` : `\u26a0 Dovetail ${port}: ${title}`;
+}
+
+function showHealth(now) {
+  const title = now.why_not_ready ? "Not ready" : now.conditions.length > 0 ? "Needs attention" : "Healthy";
+  showVerdict(title, problems(now));
 }
 
 // The parts of the page
@@ -164,22 +192,22 @@ function fill(id, main, unit, detail) {
 /** How the memory compares with its limit. Buffers do not count towards it, so they are no reason for an alert. */
 function memoryShare({ used, max, excess, is_max_ignored }) {
   if (max === 0) return "no limit";
-  if (is_max_ignored) return `${percent(used / max)} of maxmemory (not enforced)`;
-  if (used > max && excess === 0) return "within maxmemory, plus buffers";
-  return `${percent(Math.min(used, max + excess) / max)} of maxmemory`;
+  const limit = `maxmemory (${bytes(max).replace(" ", "\u00a0")})`;
+  if (is_max_ignored) return `${percent(used / max)} of ${limit}, not enforced`;
+  if (used > max && excess === 0) return `within ${limit}, plus buffers`;
+  return `${percent(Math.min(used, max + excess) / max)} of ${limit}`;
 }
 
 function showTiles(now, last) {
-  const { clients, memory, databases } = now;
+  const { clients, memory, keys } = now;
   const totals = last.totals;
   const rate = (number) => count(number / last.secs);
   fill("rate", rate(totals.requests), "/s", `${bytes(totals.bytes_out / last.secs)}/s sent`);
   fill("latency", duration(last.slowest), "", last.slowest === null ? "no requests" : "p99");
   fill("load", percent(last.busy), "", "of the event loop");
   fill("memory", bytes(memory.used), "", memoryShare(memory));
-  const keys = databases.reduce((sum, db) => sum + db.keys, 0);
   const reads = totals.hits + totals.misses;
-  fill("keys", count(keys), "", reads > 0 ? `${percent(totals.hits / reads)} hit ratio` : "no reads");
+  fill("keys", count(keys.total), "", reads > 0 ? `${percent(totals.hits / reads)} hit ratio` : "no reads");
   const waiting = clients.blocked > 0 ? `, ${count(clients.blocked)} blocked` : "";
   fill("clients", count(clients.connected), "", `of ${count(clients.max)}${waiting}`);
 }
@@ -231,11 +259,11 @@ function showCommands(now, recent) {
     element("td", duration(command.typical), "minor"),
     element("td", duration(command.slowest), command.slowest > 1e7 ? "high" : ""),
     element("td", count(command.failed), command.failed > 0 ? "minor high" : "minor"),
-  ]), `No requests in the last ${RECENT} seconds`);
+  ]), `No requests in the last ${RECENT_SECS} seconds`);
   const slow = now.slow.slice(0, 8).map((entry) => [
     written(entry.command),
     duration(entry.us * 1000),
-    `${age(now.unix_us / 1e6 - entry.unix_secs)} ago`.replace("now ago", "now"),
+    ago(now.unix_us / 1e6 - entry.unix_secs),
   ]);
   const threshold = now.slow_threshold_us;
   const limit = threshold < 0 ? "The slow log is off" : `Commands over ${duration(threshold * 1000).replace("< ", "")}`;
@@ -277,7 +305,10 @@ function showMemory({ memory }) {
 }
 
 function showKeys(now, recent) {
-  rows("databases", now.databases.map((db) => [String(db.number), count(db.keys), count(db.expiring)]), "No keys");
+  const { databases, keys } = now;
+  const lines = databases.map((db) => [String(db.number), count(db.keys), count(db.expiring)]);
+  if (keys.databases > databases.length) lines.push([`All ${keys.databases}`, count(keys.total), count(keys.expiring)]);
+  rows("databases", lines, "No keys");
   const { expired, evicted } = recent.totals;
   const each = (number) => `${count(number / recent.secs)}/s`;
   $("databases-detail").textContent = `${each(expired)} expire, ${each(evicted)} are evicted (${now.memory.policy})`;
@@ -369,12 +400,19 @@ function showModules(now, before, recent) {
   cards.forEach((card, at) => { card.scrollLeft = scrolled[at] ?? 0; });
 }
 
+function role({ primary, replicas }) {
+  if (primary) return `Replica of ${primary.host}:${primary.port}, ${primary.link}`;
+  return replicas.length > 0 ? `Primary with ${plural(replicas.length, "replica", "replicas")}` : "Primary without replicas";
+}
+
 function showReplication(now) {
   const { primary, replicas } = now;
-  const role = primary
-    ? `A replica of ${primary.host}:${primary.port}: ${primary.link}, last heard ${age(primary.silent_secs).replace("now", "just now")}`
-    : `A primary with ${plural(replicas.length, "replica", "replicas")}`;
-  $("replication-detail").textContent = role;
+  const sentences = [`${role(now)}.`];
+  if (primary) {
+    const secs = primary.silent_secs;
+    sentences.push(secs === null ? "The primary has sent no data yet." : `The primary last sent data ${ago(secs)}.`);
+  }
+  $("replication-detail").textContent = sentences.join(" ");
   const { cluster } = now;
   $("cluster-detail").hidden = !cluster;
   if (cluster) {
@@ -385,7 +423,7 @@ function showReplication(now) {
   rows("replicas", replicas.map((replica) => [
     `${replica.address}:${replica.port}`,
     replica.state,
-    age(replica.lag_secs),
+    ago(replica.lag_secs),
     bytes(replica.behind_bytes),
   ]), "");
 }
@@ -417,47 +455,78 @@ function roundUp(value) {
   return [1, 1.5, 2, 3, 5, 7.5, 10].find((step) => step * power >= value) * power;
 }
 
+/** Splits the points of a line where there is no value, or where the page has had no answers. A point is `[time, value]`. */
+function stretches(read) {
+  const all = [[]];
+  for (const { at, last, isAfterGap } of samples) {
+    const value = last && read(last);
+    if (value === null || isAfterGap) all.push([]);
+    if (value !== null) all.at(-1).push([at, value]);
+  }
+  return all.filter((points) => points.length > 0);
+}
+
+/** The bands that mark the outages up to the time `end`. `x` places a time. */
+function outageBands(x, end, top, bottom) {
+  return outages.flatMap(({ from, to }) => {
+    const left = Math.max(0, x(from));
+    const width = Math.max(1, x(to ?? end) - left);
+    const band = svg("rect", { class: "outage", x: left, y: top, width, height: bottom - top });
+    const label = svg("text", { class: "outage-label", x: left + width / 2, y: top + 18, "text-anchor": "middle" }, "no answer");
+    return width > 70 ? [band, label] : [band];
+  });
+}
+
 /** Draws lines over the last two minutes. A line has a class, a function that reads a sample, and may have an area. */
 function draw(id, lines, format, least) {
   const chart = $(id);
   const { clientWidth: width, clientHeight: height } = chart;
   if (width === 0) return;
+
+  const end = Date.now();
   const bottom = height - 18;
-  const values = lines.map((line) => samples.map((sample) => sample.last ? line.read(sample.last) : null));
-  const top = roundUp(Math.max(least, ...values.flat().map((value) => value ?? 0)));
-  const x = (at) => width * (1 - (samples.length - 1 - at) / (KEPT - 1));
+  const paths = lines.map((line) => stretches(line.read));
+  const top = roundUp(Math.max(least, ...paths.flat(2).map(([, value]) => value)));
+  const x = (time) => width * (1 - (end - time) / CHART_MS);
   const y = (value) => bottom - (bottom - 14) * value / top;
-  const parts = [0, 0.5, 1].flatMap((part) => [
+
+  const parts = outageBands(x, end, y(top), bottom);
+  parts.push(...[0, 0.5, 1].flatMap((part) => [
     svg("line", { class: "grid", x1: 0, x2: width, y1: y(top * part), y2: y(top * part) }),
     part > 0 ? svg("text", { x: 0, y: y(top * part) - 4 }, format(top * part)) : svg("text", { x: 0, y: height - 3 }, "2 minutes ago"),
-  ]);
+  ]));
   parts.push(svg("text", { x: width, y: height - 3, "text-anchor": "end" }, "now"));
-  lines.forEach((line, number) => {
-    let path = "";
-    let first = null;
-    values[number].forEach((value, at) => {
-      if (value === null) return;
-      const isNew = path === "" || values[number][at - 1] === null;
-      path += `${isNew ? "M" : "L"}${x(at).toFixed(1)} ${y(value).toFixed(1)}`;
-      first ??= at;
-    });
-    if (path === "") return;
-    if (line.hasArea) parts.push(svg("path", { class: "area", d: `${path}L${width} ${bottom}L${x(first).toFixed(1)} ${bottom}Z` }));
-    parts.push(svg("path", { class: line.className, d: path }));
-  });
-  const at = cursor === null ? -1 : Math.round(samples.length - 1 - (1 - cursor) * (KEPT - 1));
-  if (samples[at]?.last) {
-    const text = values.map((line) => line[at] === null ? "-" : format(line[at])).join(" / ");
-    const isRight = cursor > 0.6;
-    parts.push(svg("line", { class: "cursor", x1: x(at), x2: x(at), y1: 0, y2: bottom }));
-    parts.push(svg("text", { class: "reading", x: x(at) + (isRight ? -6 : 6), y: 11, "text-anchor": isRight ? "end" : "start" }, text));
+
+  for (const [number, line] of lines.entries()) {
+    for (const points of paths[number]) {
+      // The final step of no length makes a single point visible.
+      const path = `M${points.map(([time, value]) => `${x(time).toFixed(1)} ${y(value).toFixed(1)}`).join("L")}h0`;
+      if (line.hasArea) parts.push(svg("path", { class: "area", d: `${path}V${bottom}H${x(points[0][0]).toFixed(1)}Z` }));
+      parts.push(svg("path", { class: line.className, d: path }));
+    }
   }
-  const newest = values.map((line) => line.at(-1) ?? null);
-  chart.setAttribute("aria-label", `Now ${newest.map((value) => value === null ? "-" : format(value)).join(" and ")}`);
+
+  const readings = (sample) => lines.map((line) => {
+    const value = sample?.last ? line.read(sample.last) : null;
+    return value === null ? "-" : format(value);
+  });
+  const sampleAt = (time) => samples.findLast(({ at }) => Math.abs(at - time) < PERIOD_MS);
+  const chosen = cursor === null ? undefined : sampleAt(end - (1 - cursor) * CHART_MS);
+  if (chosen?.last) {
+    const at = x(chosen.at);
+    const isRight = cursor > 0.6;
+    parts.push(svg("line", { class: "cursor", x1: at, x2: at, y1: 0, y2: bottom }));
+    parts.push(svg("text", { class: "reading", x: at + (isRight ? -6 : 6), y: 11, "text-anchor": isRight ? "end" : "start" }, readings(chosen).join(" / ")));
+  }
+  chart.setAttribute("aria-label", isInOutage() ? "No answer" : `Now ${readings(samples.at(-1)).join(" and ")}`);
   chart.replaceChildren(...parts);
 }
 
 function drawCharts() {
+  const start = Date.now() - CHART_MS;
+  while (samples[0]?.at < start) samples.shift();
+  while ((outages[0]?.to ?? start) < start) outages.shift();
+
   draw("rate-chart", [{ className: "", read: (last) => last.totals.requests / last.secs, hasArea: true }], count, 10);
   draw("latency-chart", [
     { className: "", read: (last) => last.typical },
@@ -467,24 +536,53 @@ function drawCharts() {
 
 // Once a second
 
+const isInOutage = () => outages.at(-1)?.to === null;
+
+/** Notes that the request of the time `askedAt` has failed or is late. */
+function beginOutage(askedAt) {
+  if (!isInOutage()) outages.push({ from: askedAt, to: null });
+  showOutage();
+}
+
+function showOutage() {
+  if (!isInOutage()) return;
+  const secs = Math.max(1, (Date.now() - outages.at(-1).from) / 1000);
+  const text = `No answer for ${age(secs)}, so the figures below are old. This page keeps trying`;
+  document.body.classList.add("stale");
+  showVerdict("The server does not answer", [{ text, remedy: NO_ANSWER_REMEDY }]);
+  drawCharts();
+}
+
+/** Stores an answer. Returns the oldest counters that the tables should compare it with, if there are any. */
+function record(now) {
+  const at = Date.now();
+  const previous = samples.at(-1);
+  const isAfterGap = isInOutage() || at - previous?.at > PERIOD_MS + LATE_MS;
+  if (isInOutage()) outages.at(-1).to = at;
+
+  // Counters are of no use after a restart, and only the recent ones are needed as a whole.
+  for (const sample of samples) {
+    const isRecent = sample === previous || at - sample.at <= RECENT_SECS * 1000;
+    if (!isRecent || sample.now?.started_unix_us !== now.started_unix_us) sample.now = null;
+  }
+  const before = samples.find((sample) => sample.now)?.now;
+  samples.push({ at, now, last: before ? changes(previous.now, now) : null, isAfterGap });
+  return before;
+}
+
 function show(now) {
-  const previous = samples.at(-1)?.now;
-  if (previous && now.uptime_us < previous.uptime_us) samples.length = 0; // The server was restarted.
-  const hasPrevious = samples.length > 0 && now.uptime_us > previous.uptime_us;
-  samples.push({ now, last: hasPrevious ? changes(previous, now) : null });
-  if (samples.length > KEPT) samples.shift();
-  // Only the newest samples are needed as a whole.
-  const outdated = samples.at(-RECENT - 2);
-  if (outdated) outdated.now = null;
+  const before = record(now);
   $("port").textContent = now.port || "";
+  $("role").textContent = role(now);
   $("about").textContent = `Version ${now.version}, running for ${age(now.uptime_us / 1e6).replace("now", "a moment")}`;
-  const { last } = samples.at(-1);
-  if (!last) return;
-  const before = samples.at(-Math.min(RECENT + 1, samples.length)).now;
+  showHealth(now);
+  drawCharts();
+
+  // Rates need two answers from the same process. Until then, the figures of an earlier process stay dimmed.
+  document.body.classList.toggle("stale", !before);
+  if (!before) return;
   const recent = changes(before, now);
-  const found = problems(now);
-  showVerdict(found.length > 0 ? "ill" : "well", found.length > 0 ? "Alerts" : "Healthy", found);
-  showTiles(now, last);
+  showTiles(now, samples.at(-1).last);
   showCommands(now, recent);
   showMemory(now);
   showKeys(now, recent);
@@ -492,25 +590,32 @@ function show(now) {
   showModules(now, before, recent);
   showReplication(now);
   showWaiting(now, recent);
-  drawCharts();
+}
+
+/** Returns null if the server does not answer. */
+async function fetchOverview() {
+  try {
+    const response = await fetch("overview.json", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    return response.ok ? await response.json() : null;
+  } catch {
+    return null;
+  }
 }
 
 async function update() {
-  let pause = PERIOD_MS;
-  if (!document.hidden) {
-    try {
-      const response = await fetch("overview.json", { signal: AbortSignal.timeout(10000) });
-      if (!response.ok) throw new Error(response.statusText);
-      show(await response.json());
-      document.body.classList.remove("stale");
-    } catch (error) {
-      pause = RETRY_MS;
-      document.body.classList.add("stale");
-      showVerdict("ill", "The server does not answer", ["The figures below are old. This page tries again every few seconds."]);
-      console.warn(error);
-    }
+  // A hidden page costs the server nothing, except that it finds out when an outage ends.
+  if (document.hidden && !isInOutage()) {
+    setTimeout(update, PERIOD_MS);
+    return;
   }
-  setTimeout(update, pause);
+
+  const askedAt = Date.now();
+  const late = setTimeout(beginOutage, LATE_MS, askedAt);
+  const now = await fetchOverview();
+  clearTimeout(late);
+  setTimeout(update, PERIOD_MS);
+  if (now) show(now);
+  else beginOutage(askedAt);
 }
 
 for (const chart of document.querySelectorAll(".chart")) {
@@ -524,4 +629,5 @@ for (const chart of document.querySelectorAll(".chart")) {
   });
 }
 addEventListener("resize", drawCharts);
+setInterval(showOutage, PERIOD_MS);
 update();
