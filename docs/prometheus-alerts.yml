@@ -21,7 +21,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.name }}"
-          description: INFO conditions gives the reason.
+          description: The status page, the log and INFO conditions give the reason and the remedy.
 
       # All other conditions. One command of 10 ms raises slow-commands for a minute, so that one is left out.
       - alert: DovetailDegraded
@@ -31,7 +31,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.name }}"
-          description: INFO conditions gives the reason.
+          description: The status page, the log and INFO conditions give the reason and the remedy.
 
       - alert: DovetailDiskFilling
         expr: dovetail_disk_free_bytes / dovetail_disk_size_bytes < 0.15

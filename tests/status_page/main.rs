@@ -93,7 +93,15 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
     let problem = await_alert(&mut page, &mut server, "memory-full")?;
     ensure!(problem.contains("maxmemory (8.00M)"), "{problem}");
     page.await_text("#memory-detail", "of maxmemory (8\u{a0}MB)")?;
-    page.await_text("#guide", "docs/operations/alerts.md")
+    page.await_text("#guide", "docs/operations/alerts.md")?;
+
+    ensure!(client.say("SET a 1")?.is_error());
+    // A refused request counts for the rate, which is the row's second figure.
+    page.await_true(
+        "[...document.querySelector('#commands').rows].some(({ cells }) => cells[0].innerText === 'SET' && cells[2].innerText !== '0/s')",
+    )?;
+    client.expect("CONFIG SET maxmemory 0", OK)?;
+    page.await_text("#problems", "memory was full (maxmemory is now off)")
 }
 
 #[test]

@@ -188,9 +188,13 @@ pub(super) fn unreadable_data(view: &CheckInput<'_, '_>) -> Option<String> {
 pub(super) fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
     let memory = &view.ctx.config.memory;
     if let Some(count) = view.growth(|counters| counters.out_of_memory) {
+        // The operator may have changed the limit since.
+        let limit = match memory.maxmemory.bytes {
+            0 => "off".to_owned(),
+            bytes => human(bytes),
+        };
         return Some(format!(
-            "{count} writes got errors in the last minute, because the data have reached maxmemory ({})",
-            human(memory.maxmemory.bytes)
+            "{count} writes got errors in the last minute, because memory was full (maxmemory is now {limit})"
         ));
     }
 

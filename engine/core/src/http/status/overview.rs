@@ -235,6 +235,7 @@ fn commands(view: &View<'_, '_>) -> Vec<Value> {
         commands.push(json!({
             "name": name,
             "calls": stats.calls,
+            "rejected": stats.rejected,
             "ns": stats.nanos,
             "failed": stats.failed + stats.rejected,
             "times": Value::from_iter(times),

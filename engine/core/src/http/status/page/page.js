@@ -105,12 +105,12 @@ function changes(before, now) {
   const known = new Map(before.commands.map((command) => [command.name, command]));
   const all = new Map();
   const commands = now.commands.map((command) => {
-    const old = known.get(command.name) ?? { calls: 0, ns: 0, failed: 0, times: [] };
+    const old = known.get(command.name) ?? { calls: 0, rejected: 0, ns: 0, failed: 0, times: [] };
     const times = newTimes(old.times, command.times);
     for (const [limit, number] of times) all.set(limit, (all.get(limit) ?? 0) + number);
     return {
       name: command.name,
-      calls: grown(old.calls, command.calls),
+      requests: grown(old.calls + old.rejected, command.calls + command.rejected),
       ns: grown(old.ns, command.ns),
       failed: grown(old.failed, command.failed),
       typical: quantile(times, 0.5),
@@ -203,7 +203,7 @@ function showTiles(now, last) {
   const totals = last.totals;
   const rate = (number) => count(number / last.secs);
   fill("rate", rate(totals.requests), "/s", `${bytes(totals.bytes_out / last.secs)}/s sent`);
-  fill("latency", duration(last.slowest), "", last.slowest === null ? "no requests" : "p99");
+  fill("latency", duration(last.slowest), "", last.slowest === null ? "no command ran" : "p99");
   fill("load", percent(last.busy), "", "of the event loop");
   fill("memory", bytes(memory.used), "", memoryShare(memory));
   const reads = totals.hits + totals.misses;
@@ -249,16 +249,16 @@ function shareCell(share) {
 }
 
 function showCommands(now, recent) {
-  const used = recent.commands.filter((command) => command.calls > 0 || command.failed > 0);
+  const used = recent.commands.filter((command) => command.requests > 0);
   const all = used.reduce((sum, command) => sum + command.ns, 0) || 1;
   used.sort((a, b) => b.ns - a.ns);
   rows("commands", used.slice(0, 8).map((command) => [
     written(command.name),
     shareCell(command.ns / all),
-    count(command.calls / recent.secs),
+    `${count(command.requests / recent.secs)}/s`,
     element("td", duration(command.typical), "minor"),
     element("td", duration(command.slowest), command.slowest > 1e7 ? "high" : ""),
-    element("td", count(command.failed), command.failed > 0 ? "minor high" : "minor"),
+    element("td", count(command.failed), command.failed > 0 ? "high" : ""),
   ]), `No requests in the last ${RECENT_SECS} seconds`);
   const slow = now.slow.slice(0, 8).map((entry) => [
     written(entry.command),
