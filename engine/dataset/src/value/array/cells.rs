@@ -60,6 +60,12 @@ impl Text<'_> {
     }
 }
 
+/// A text that is about to be stored. If it is long and owns its allocation, that is kept.
+pub(super) trait NewText: AsRef<[u8]> + Into<Box<[u8]>> {}
+
+impl NewText for &[u8] {}
+impl NewText for Box<[u8]> {}
+
 /// The head and the body for `text`. A packed body is written to `buffer`.
 #[inline]
 fn encode<'a>(text: &'a [u8], buffer: &'a mut [u8; PACKED_TEXT_MAX / 2]) -> (u8, &'a [u8]) {
@@ -172,11 +178,11 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         &mut self,
         rank: usize,
         prefix: [u8; PREFIX],
-        text: &[u8],
+        text: impl NewText,
         usage: &mut Usage,
     ) {
         let mut buffer = [0; _];
-        let (head, body) = encode(text, &mut buffer);
+        let (head, body) = encode(text.as_ref(), &mut buffer);
         let start = self.start(rank);
         self.resize_body(start, 0, Self::size(head), 1, usage);
 
@@ -188,14 +194,17 @@ impl<const PREFIX: usize> Cells<PREFIX> {
 
         self.count += 1;
         self.bytes[start..start + PREFIX].copy_from_slice(&prefix);
-        self.write(rank, start, head, body, text, usage);
+        self.write(rank, start, head, body);
+        if head == LONG {
+            self.insert_long(rank, text.into(), usage);
+        }
     }
 
     /// Replaces the text at `rank`.
     #[inline]
-    pub(super) fn replace(&mut self, rank: usize, text: &[u8], usage: &mut Usage) {
+    pub(super) fn replace(&mut self, rank: usize, text: impl NewText, usage: &mut Usage) {
         let mut buffer = [0; _];
-        let (head, body) = encode(text, &mut buffer);
+        let (head, body) = encode(text.as_ref(), &mut buffer);
         let (old, start) = (self.head(rank), self.start(rank));
         if old == LONG {
             self.remove_long(rank, usage);
@@ -205,7 +214,10 @@ impl<const PREFIX: usize> Cells<PREFIX> {
             self.resize_body(start, old_size, new_size, 0, usage);
             self.shrink(usage);
         }
-        self.write(rank, start, head, body, text, usage);
+        self.write(rank, start, head, body);
+        if head == LONG {
+            self.insert_long(rank, text.into(), usage);
+        }
     }
 
     pub(super) fn remove(&mut self, rank: usize, usage: &mut Usage) {
@@ -221,24 +233,26 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         self.shrink(usage);
     }
 
-    /// Stores the encoded `text` in the room that was made for it.
+    /// Stores an encoded text in the room that was made for it.
     #[inline]
-    fn write(
-        &mut self,
-        rank: usize,
-        start: usize,
-        head: u8,
-        body: &[u8],
-        text: &[u8],
-        usage: &mut Usage,
-    ) {
+    fn write(&mut self, rank: usize, start: usize, head: u8, body: &[u8]) {
         self.bytes[self.bytes.len() - 1 - rank] = head;
         self.bytes[start + PREFIX..][..body.len()].copy_from_slice(body);
-        if head == LONG {
-            let rank = self.long_rank(rank);
-            self.edit_long(usage, |texts| texts.insert(rank, text.into()));
-            *usage += Usage::of(text.len());
-        }
+    }
+
+    fn insert_long(&mut self, rank: usize, text: Box<[u8]>, usage: &mut Usage) {
+        *usage += Usage::of(text.len());
+        let rank = self.long_rank(rank);
+        self.edit_long(usage, |texts| texts.insert(rank, text));
+    }
+
+    /// All texts, in order. The long ones keep their allocations.
+    pub(super) fn into_texts(mut self) -> impl Iterator<Item = Box<[u8]>> {
+        let mut long = self.long.take().unwrap_or_default().0.into_iter();
+        (0..self.len()).map(move |rank| match self.head(rank) {
+            LONG => long.next().expect("each long head has a text"),
+            _ => self.get(rank).as_bytes().into(),
+        })
     }
 
     fn remove_long(&mut self, rank: usize, usage: &mut Usage) {

@@ -4,7 +4,7 @@
 //! offsets from its first element to its last one: a bitmap of the offsets that have an element, and their texts. So a hole costs
 //! five bits.
 
-use super::cells::{Cells, Text};
+use super::cells::{Cells, NewText, Text};
 use super::{Limits, Usage};
 use dovetail_memory::{Mover, prefetch};
 use std::iter::repeat_with;
@@ -84,7 +84,7 @@ impl Dense {
     }
 
     #[inline]
-    fn set(&mut self, offset: u16, text: &[u8], usage: &mut Usage) -> bool {
+    fn set(&mut self, offset: u16, text: impl NewText, usage: &mut Usage) -> bool {
         if self.group(offset).is_none() {
             self.widen(offset / GROUP, usage);
         }
@@ -201,7 +201,7 @@ impl Sparse {
         Err(low)
     }
 
-    fn set(&mut self, offset: u16, text: &[u8], usage: &mut Usage) -> bool {
+    fn set(&mut self, offset: u16, text: impl NewText, usage: &mut Usage) -> bool {
         let found = self.search(offset);
         match found {
             Ok(rank) => self.0.replace(rank, text, usage),
@@ -344,17 +344,24 @@ impl Slice {
         }
     }
 
-    /// Moves the elements into the empty `encoding`.
+    /// Moves the elements into the empty `encoding`. A copy of the long ones could double the memory beside a forked child.
     #[cold]
-    fn convert(&mut self, mut encoding: SliceEncoding, usage: &mut Usage) {
-        for (offset, text) in self.range(0, u16::MAX) {
-            match &mut encoding {
-                SliceEncoding::Sparse(sparse) => sparse.set(offset, text.as_bytes(), usage),
-                SliceEncoding::Dense(dense) => dense.set(offset, text.as_bytes(), usage),
+    fn convert(&mut self, encoding: SliceEncoding, usage: &mut Usage) {
+        *usage -= self.usage();
+        let offsets: Vec<u16> = self.range(0, u16::MAX).map(|(offset, _)| offset).collect();
+        let texts: Vec<_> = match std::mem::replace(&mut self.encoding, encoding) {
+            SliceEncoding::Sparse(sparse) => sparse.0.into_texts().collect(),
+            SliceEncoding::Dense(dense) => (dense.groups.into_iter())
+                .flat_map(|group| group.cells.into_texts())
+                .collect(),
+        };
+
+        for (offset, text) in offsets.into_iter().zip(texts) {
+            match &mut self.encoding {
+                SliceEncoding::Sparse(sparse) => sparse.set(offset, text, usage),
+                SliceEncoding::Dense(dense) => dense.set(offset, text, usage),
             };
         }
-        *usage -= self.usage();
-        self.encoding = encoding;
     }
 
     /// The elements from the offset `low` to `high`, both included.

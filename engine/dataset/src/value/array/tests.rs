@@ -114,3 +114,29 @@ fn elements_take_little_more_than_their_bytes() {
     assert_eq!(bytes_each(1, |number| format!("1{number:06}.25")), 6);
     assert_eq!(bytes_each(1 << 40, |number| format!("v{number:06}")), 56);
 }
+
+#[test]
+fn long_texts_stay_in_place_when_their_slice_changes_its_form() {
+    let limits = Limits {
+        slice_bits: 12,
+        sparse_max: 4,
+        dense_min: 2,
+    };
+    let address = |array: &Array| array.get(70).unwrap().as_bytes().as_ptr();
+    let mut array = Array::new(limits);
+    array.set(70, &[b'x'; 1000], limits);
+    let first = address(&array);
+
+    for index in 0..4 {
+        array.set(index, b"12", limits);
+    }
+    assert_eq!(array.slice_forms().dense.slices, 1);
+    assert_eq!(address(&array), first);
+    array.check();
+
+    array.remove_range(1, 3, limits);
+    assert_eq!(array.slice_forms().sparse.slices, 1);
+    assert_eq!(address(&array), first);
+    assert_eq!(array.get(0).unwrap().as_bytes(), b"12");
+    array.check();
+}
