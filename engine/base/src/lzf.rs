@@ -14,6 +14,8 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 
 const LITERALS_MAX: usize = 32;
+/// The most bytes that one run takes in the compressed form.
+pub const RUN_BYTES_MAX: usize = 1 + LITERALS_MAX;
 const DISTANCE_MAX: usize = 1 << 13;
 const MATCH_MAX: usize = 264;
 /// The value of the length bits of a copy that says that the next byte adds to the length.
@@ -47,6 +49,28 @@ pub struct Compressor {
     table: Box<[u32; 1 << TABLE_BITS]>,
     /// The position of the first byte of the input. Earlier inputs are more than [`DISTANCE_MAX`] before it.
     base: u32,
+}
+
+/// Compresses a string that comes in parts. Runs refer to earlier bytes by distance, so its blocks stay valid when they are joined.
+#[derive(Debug, Default)]
+pub struct BlockCompressor {
+    compressor: Compressor,
+    block: Vec<u8>,
+}
+
+impl BlockCompressor {
+    const BLOCK_BYTES: usize = 1 << 20;
+
+    /// Passes the compressed blocks of the next `part` to `take`.
+    pub fn compress(&mut self, part: &[u8], mut take: impl FnMut(&[u8])) {
+        for input in part.chunks(Self::BLOCK_BYTES) {
+            self.block.clear();
+            if !self.compressor.append(input, input.len(), &mut self.block) {
+                push_literals(&mut self.block, input, 0..input.len());
+            }
+            take(&self.block);
+        }
+    }
 }
 
 /// Bytes of the input that repeat earlier ones.
@@ -270,7 +294,7 @@ pub fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
 /// Decompresses `input` to `len` bytes and appends them to `out`. Returns false if it is invalid or has
 /// another length; `out` then has undefined bytes at its end.
 #[must_use]
-pub fn expand(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
+pub fn expand(mut input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     // Refuse an impossible length before allocating memory for it.
     if len as u64 > longest_expansion(input.len() as u64) {
         return false;
@@ -278,7 +302,7 @@ pub fn expand(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     let start = out.len();
     out.reserve_exact(len);
     out.resize(start + len, 0);
-    decompress_runs(input, &mut out[start..]) == Some(len)
+    decompress_runs(&mut input, 0, &mut out[start..], 0) == Some(len)
 }
 
 /// The most bytes that `packed_len` bytes decompress to: three bytes give 264 at most.
@@ -287,11 +311,20 @@ pub const fn longest_expansion(packed_len: u64) -> u64 {
     packed_len.saturating_mul(MATCH_MAX as u64 / 3 + 1)
 }
 
-/// Decompresses the runs of `input` to `out`, and returns the number of bytes. `None` if a run is incomplete, does not
-/// fit, or refers to bytes before `out`.
-fn decompress_runs(mut input: &[u8], out: &mut [u8]) -> Option<usize> {
-    let mut at = 0;
-    while let Some(&control) = input.split_off_first() {
+/// Decompresses runs from the front of `rest` until at most `kept` bytes of it are left. They go behind the first `at` bytes of
+/// `out`. Returns the new number of bytes there. `None` if a run is incomplete, does not fit, or refers to bytes before `out`.
+///
+/// If more input follows, keep [`RUN_BYTES_MAX`] bytes less one, so that no run is cut.
+#[inline]
+pub fn decompress_runs(
+    rest: &mut &[u8],
+    kept: usize,
+    out: &mut [u8],
+    mut at: usize,
+) -> Option<usize> {
+    let mut input = *rest;
+    while input.len() > kept {
+        let control = *input.split_off_first()?;
         // The top three bits of the control byte are 0 for a run of literals.
         if usize::from(control) < LITERALS_MAX {
             let len = usize::from(control) + 1;
@@ -319,6 +352,7 @@ fn decompress_runs(mut input: &[u8], out: &mut [u8]) -> Option<usize> {
         repeat(out, Match { at, len, distance });
         at += len;
     }
+    *rest = input;
     Some(at)
 }
 

@@ -38,6 +38,13 @@ pub fn set_huge_blocks_temporary(are_temporary: bool) {
     ARE_HUGE_BLOCKS_TEMPORARY.store(are_temporary, Ordering::Relaxed);
 }
 
+/// Whether the bytes that a block of this `size` gives up go back to the kernel at once.
+#[inline]
+fn is_returned(size: usize) -> bool {
+    size >= HUGE_BYTES
+        && (size >= RETURNED_BYTES_MIN || ARE_HUGE_BLOCKS_TEMPORARY.load(Ordering::Relaxed))
+}
+
 /// Frees a block.
 ///
 /// # Safety
@@ -45,9 +52,7 @@ pub fn set_huge_blocks_temporary(are_temporary: bool) {
 #[inline]
 pub(super) unsafe fn free(at: *mut u8, layout: Layout) {
     let size = layout.size();
-    if size >= HUGE_BYTES
-        && (size >= RETURNED_BYTES_MIN || ARE_HUGE_BLOCKS_TEMPORARY.load(Ordering::Relaxed))
-    {
+    if is_returned(size) {
         // SAFETY: the caller has given up the block.
         unsafe { return_pieces(at, size) };
     }
@@ -66,6 +71,12 @@ pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8
     if size > old && (old >= HUGE_BYTES || (old >= PIECE_BYTES && size < old + old / 4)) {
         // SAFETY: the caller's promise.
         return unsafe { grow_huge_block(at, layout, size) };
+    }
+
+    let kept = size.next_multiple_of(PIECE_BYTES);
+    if kept < old && is_returned(old) {
+        // SAFETY: the caller has given up the end of the block. Rust ends the process if a block cannot shrink.
+        unsafe { return_pieces(at.wrapping_add(kept), old - kept) };
     }
     // SAFETY: the caller's promise.
     unsafe { ALLOCATOR.realloc(at, layout, size) }

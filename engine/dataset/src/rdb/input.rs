@@ -422,11 +422,50 @@ impl Input<'_> {
                 self.at += packed_len;
                 lzf::decompress(&self.buffer[self.at - packed_len..self.at], len)
             }
-            _ => lzf::decompress(&self.read_long(packed_len)?, len),
+            _ => self.decompress_long(packed_len, len)?,
         };
 
         self.scratch = text.ok_or(RdbErrorKind::Compression)?;
         Ok(Location::Scratch)
+    }
+
+    /// Decompresses the next `packed_len` bytes as they arrive, so that the string is not in memory in both forms. `None` if they
+    /// are not valid, or do not give `len` bytes.
+    #[cold]
+    fn decompress_long(&mut self, mut packed_len: u64, len: usize) -> StepResult<Option<Vec<u8>>> {
+        let mut out = Vec::new();
+        let mut filled = 0;
+        while packed_len > 0 {
+            let left = usize::try_from(packed_len).unwrap_or(usize::MAX);
+            let count = left.min(self.buffer.len());
+            self.element_offset = self.offset();
+            self.ensure_buffered(count)?;
+
+            // The length is not trusted, so `out` grows in steps.
+            let room = usize::try_from(lzf::longest_expansion(count as u64)).unwrap_or(usize::MAX);
+            let room = len.min(filled + room);
+            if room > out.capacity() {
+                out.reserve_exact(len.min(room.max(2 * out.len())) - out.len());
+            }
+            out.resize(room, 0);
+
+            let mut runs = &self.buffer[self.at..self.at + count];
+            let kept = if count < left {
+                lzf::RUN_BYTES_MAX - 1
+            } else {
+                0
+            };
+            let end = lzf::decompress_runs(&mut runs, kept, &mut out, filled);
+            let used = count - runs.len();
+            // A buffer that is shorter than a run holds the whole input, so the length is wrong.
+            let Some(end) = end.filter(|_| used > 0) else {
+                return Ok(None);
+            };
+            filled = end;
+            self.at += used;
+            packed_len -= used as u64;
+        }
+        Ok((filled == len).then_some(out))
     }
 
     fn may_skip(&self, len: u64, contents: Contents) -> bool {

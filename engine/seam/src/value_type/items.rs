@@ -114,6 +114,12 @@ impl ItemReader {
     }
 }
 
+/// A longer string should never be copied as a whole to be saved. See [`ItemWriter::produced_text`].
+pub const WHOLE_TEXT_BYTES_MAX: usize = 4 << 20;
+
+/// Passes all bytes of a string to its argument, in parts. It makes the same parts in each call.
+pub type ProduceText<'p> = &'p dyn Fn(&mut dyn FnMut(&[u8]));
+
 /// Receives the items of a value from `ModuleValue::save`. The engine handles errors of the disk, so no method fails.
 ///
 /// The `save` of a list of numbers, which stops when a part is full:
@@ -170,6 +176,14 @@ pub trait ItemWriter {
     /// Writes a floating-point number of eight bytes.
     fn double(&mut self, number: f64) {
         self.any_item(&ModuleItem::Double(number));
+    }
+
+    /// Writes a string that is too long to be made in one piece. Its length precedes it, so `produce` is called twice.
+    fn produced_text(&mut self, produce: ProduceText<'_>) {
+        let mut len = 0;
+        produce(&mut |part| len += part.len());
+        self.begin_text(len);
+        produce(&mut |part| self.text_part(part));
     }
 
     /// Writes a string of any length, or its part that begins at byte `from`. Returns the byte at which the next

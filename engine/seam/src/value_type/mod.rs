@@ -25,7 +25,9 @@ pub use delta::Draft;
 pub use directory::{DirectoryReader, DirectoryWriter};
 pub use dovetail_memory::Mover;
 pub use id::{ModuleId, TypeName};
-pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};
+pub use items::{
+    Damaged, ItemReader, ItemWriter, ModuleItem, ProduceText, WHOLE_TEXT_BYTES_MAX, collect_items,
+};
 pub use pages::{Page, PageInfo, PageReader, PageWriter, Pageable};
 
 use bytes::Bytes;

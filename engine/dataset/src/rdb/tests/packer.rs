@@ -98,3 +98,20 @@ fn a_very_long_string_is_compressed_in_blocks() {
     restored.put(|tag, body| copy.insert_new(1, b"k", tag, body, None));
     assert!(dump(copy.sample(0).unwrap(), Compression::Off) == dump(entry, Compression::Off));
 }
+
+#[test]
+fn a_string_is_decompressed_across_the_ends_of_the_read_buffer() {
+    // Each number is a run of literals, and each repetition a copy.
+    let words = (0..40_000_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    let content = Content::String(words.flat_map(|word| word.repeat(3)).collect());
+    let mut store = new_store();
+    put(&mut store, b"k", &content, &tight());
+    let entry = store.sample(0).unwrap();
+
+    let payload = dump(entry, Compression::On);
+    assert!((256 << 10..800_000).contains(&payload.len()));
+    let mut copy = new_store();
+    let restored = restore(&payload, limits(), FooterCheck::STRICT).unwrap();
+    restored.put(|tag, body| copy.insert_new(1, b"k", tag, body, None));
+    assert!(dump(copy.sample(0).unwrap(), Compression::Off) == dump(entry, Compression::Off));
+}

@@ -11,11 +11,12 @@ use crate::value::list::ListRef;
 use crate::value::string::TAG_STRING_COMPRESSED;
 use crate::value::zset::{Direction, ZsetRef};
 use crate::value::{Item, Kind, TAG_SET_INTSET, TAG_STREAM, Value, kind_of, with_text};
-use dovetail_base::lzf::Compressor;
+use dovetail_base::lzf::BlockCompressor;
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_memory::listpack::{FILE_EXTRA_BYTES, Listpack};
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::save_file::LongText;
+use dovetail_seam::value_type::{ProduceText, WHOLE_TEXT_BYTES_MAX};
 
 /// The maximum number of digits (and sign) of a string that may be stored as an integer.
 const INT_TEXT_MAX: usize = 11;
@@ -25,8 +26,6 @@ const PLAIN_BYTES_MAX: usize = 20;
 const SAVED_BYTES_MIN: usize = 4;
 /// The maximum memory that an unused scratch buffer keeps.
 const ROOM_BYTES: usize = 1 << 20;
-/// A longer string is never compressed in one piece, because that takes one or two more copies of it.
-const WHOLE_BYTES_MAX: usize = 4 << 20;
 
 const _: () = assert!(
     SAVED_BYTES_MIN <= PLAIN_BYTES_MAX,
@@ -197,7 +196,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Writes a string in compressed form if that makes it shorter, or for a `FilePacker` to compress. Returns whether it did.
+    /// Writes a string in compressed form if that makes it shorter, or for a `FilePacker` to compress. Returns whether it is written.
     fn compressed(&mut self, text: &[u8]) -> bool {
         let compressor = match &mut self.long_texts {
             LongTexts::Plain => return false,
@@ -206,8 +205,9 @@ impl Encoder<'_> {
                 self.raw(text);
                 return true;
             }
-            LongTexts::Compressed(_) if text.len() > WHOLE_BYTES_MAX => {
-                return self.compressed_in_blocks(text);
+            LongTexts::Compressed(_) if text.len() > WHOLE_TEXT_BYTES_MAX => {
+                self.produced_text(&|take| take(text));
+                return true;
             }
             LongTexts::Compressed(compressor) => compressor,
         };
@@ -230,18 +230,27 @@ impl Encoder<'_> {
         true
     }
 
-    /// Like [`Self::compressed`], without a second copy of `text`. The compressed length comes first, so this takes two passes.
+    /// Like [`Self::long_text`], without a copy of the string. Its lengths come first, so this takes two passes.
     #[cold]
-    fn compressed_in_blocks(&mut self, text: &[u8]) -> bool {
-        let mut packed_len = 0;
-        compress_blocks(text, &mut |block| packed_len += block.len());
-        if packed_len + SAVED_BYTES_MIN > text.len() {
-            return false;
-        }
+    pub(super) fn produced_text(&mut self, produce: ProduceText<'_>) {
+        let compresses = matches!(self.long_texts, LongTexts::Compressed(_));
+        let mut blocks = BlockCompressor::default();
+        let (mut len, mut packed_len) = (0, 0);
+        produce(&mut |part| {
+            len += part.len();
+            if compresses {
+                blocks.compress(part, |block| packed_len += block.len());
+            }
+        });
 
-        push_compressed(&mut self.buffer, packed_len, text.len());
-        compress_blocks(text, &mut |block| self.raw(block));
-        true
+        if compresses && packed_len + SAVED_BYTES_MIN <= len {
+            push_compressed(&mut self.buffer, packed_len, len);
+            let mut blocks = BlockCompressor::default();
+            produce(&mut |part| blocks.compress(part, |block| self.raw(block)));
+        } else {
+            self.begin_long_text(len);
+            produce(&mut |part| self.raw_long(part));
+        }
     }
 
     /// Writes the length of a string whose `len` bytes follow, and notes its position if a `FilePacker` may compress it.
@@ -250,7 +259,7 @@ impl Encoder<'_> {
         let at = self.written();
         self.length(len as u64);
         if let LongTexts::Noted(notes) = &mut self.long_texts
-            && (PLAIN_BYTES_MAX + 1..=WHOLE_BYTES_MAX).contains(&len)
+            && (PLAIN_BYTES_MAX + 1..=WHOLE_TEXT_BYTES_MAX).contains(&len)
         {
             notes.push(LongText { at, len });
             // A shorter string goes to the sink in one chunk with its length.
@@ -392,21 +401,6 @@ impl Encoder<'_> {
             return false;
         }
         true
-    }
-}
-
-/// Passes the compressed form of a very long `text` to `take`, block by block. LZF data refer to earlier bytes by distance, so
-/// the blocks stay valid when they are joined.
-fn compress_blocks(text: &[u8], take: &mut dyn FnMut(&[u8])) {
-    // The blocks have about the same length, because the compressor refuses a few bytes.
-    let block_len = text.len().div_ceil(text.len().div_ceil(ROOM_BYTES));
-    let mut compressor = Compressor::new();
-    let mut packed = Vec::new();
-    for block in text.chunks(block_len) {
-        packed.clear();
-        let fits = compressor.append(block, 2 * block.len(), &mut packed);
-        assert!(fits, "LZF adds only one byte to 32");
-        take(&packed);
     }
 }
 

@@ -4,7 +4,7 @@ use super::Encoder;
 use super::parts::PART_BYTES;
 use crate::rdb::module::{ModuleBlock, item_kinds};
 use crate::rdb::opcodes;
-use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Page, Position};
+use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Page, Position, ProduceText};
 
 /// Encodes the items of one part of a value.
 struct Items<'w, 's> {
@@ -52,6 +52,10 @@ impl ItemWriter for Items<'_, '_> {
 
     fn text_part(&mut self, part: &[u8]) {
         self.out.raw_long(part);
+    }
+
+    fn produced_text(&mut self, produce: ProduceText<'_>) {
+        self.begin(item_kinds::TEXT).produced_text(produce);
     }
 
     fn is_sliced(&self) -> bool {

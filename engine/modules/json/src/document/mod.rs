@@ -41,6 +41,10 @@ impl Document {
         })
     }
 
+    pub(crate) fn of_tree(root: Large) -> Self {
+        Self(Body::Large(Box::new(root)))
+    }
+
     pub(crate) fn root(&self) -> ValueRef<'_> {
         match &self.0 {
             Body::Packed(bytes) => ValueRef::packed(bytes),
@@ -70,7 +74,7 @@ impl Document {
         }
         let content = Content::Container(Container::of_pieces(garbage, false));
         let name = Box::default();
-        Some(Self(Body::Large(Box::new(Large { name, content }))))
+        Some(Self::of_tree(Large { name, content }))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The names of members: the removal of duplicates from new objects, and the index of a large object.
 
 use super::packed::{self, Entry, Run, Shape};
+use super::tree::Piece;
 use dovetail_memory::Mover;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
@@ -49,6 +50,16 @@ impl UniqueNames {
             out.extend_from_slice(&unique);
         }
         packed::close(out, start, Shape::Object);
+    }
+
+    /// Whether two members in the `pieces` of an object have names with the same hash.
+    pub(crate) fn may_repeat_in(pieces: &[Piece]) -> bool {
+        let mut postings = Vec::new();
+        for piece in pieces {
+            piece.postings(&mut postings);
+        }
+        postings.sort_unstable();
+        postings.array_windows().any(|[one, next]| one.0 == next.0)
     }
 }
 

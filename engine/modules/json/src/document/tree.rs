@@ -182,7 +182,7 @@ pub(crate) struct Piece {
 
 impl Piece {
     /// Makes a piece that has no place in a container yet.
-    pub(super) fn new(count: usize, body: Body) -> Self {
+    pub(crate) fn new(count: usize, body: Body) -> Self {
         Self {
             count,
             body,
@@ -203,7 +203,7 @@ impl Piece {
 }
 
 /// Cuts `run` into pieces, and appends them to `out`.
-pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
+pub(crate) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
     let count_max = if run.has_names {
         RUN_MEMBERS
     } else {
@@ -272,7 +272,7 @@ impl Container {
     }
 
     /// Makes a container of `pieces`, whatever their positions and labels are.
-    pub(super) fn of_pieces(mut pieces: Vec<Piece>, has_names: bool) -> Self {
+    pub(crate) fn of_pieces(mut pieces: Vec<Piece>, has_names: bool) -> Self {
         set_labels(&mut pieces, 0);
         let mut container = Self {
             has_names,

@@ -9,6 +9,7 @@
 
 mod cbor;
 mod item_tree;
+mod long_text;
 mod rebuild;
 mod save;
 mod walk;
@@ -24,28 +25,37 @@ use dovetail_seam::value_type::{
 };
 
 const NAME: TypeName = TypeName::new("ReJSON-RL");
+const INVALID_TEXT: Damaged = Damaged("the text of a JSON document is not valid");
 const TOO_DEEP: Damaged = Damaged("a JSON document has too many levels");
 
 pub(crate) static JSON: ModuleType =
     ModuleType::new(NAME, 0..=4, load).unpack(|bytes| Box::new(Document::new(bytes)));
 
 fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
-    let value = match version {
-        0 => item_tree::read(items)?,
+    let document = match version {
+        0 => Document::new(&item_tree::read(items)?),
         2 | 3 => {
-            let json = items.text()?;
-            let parsed = text::parse(utf8(&json)?, LOADED_DEPTH_MAX);
-            let parsed = parsed.map_err(|_| Damaged("the text of a JSON document is not valid"))?;
+            let document = long_text::load(items.text()?)?;
             if version == 2 && items.unsigned()? > 0 {
                 items.text()?;
                 items.text()?;
             }
-            parsed.bytes
+            document
         }
-        4 => cbor::read(&items.text()?)?,
+        4 => {
+            // The CBOR is freed before the tree is built.
+            let packed = cbor::read(&items.text()?)?;
+            Document::new(&packed)
+        }
         _ => return Err(Damaged("no JSON module writes this version")),
     };
-    Ok(Box::new(Document::new(&value)))
+    Ok(Box::new(document))
+}
+
+/// Returns the packed value of a text that is inside `depth` containers.
+fn parse(text: &[u8], depth: usize) -> Result<Vec<u8>, Damaged> {
+    let parsed = text::parse(utf8(text)?, LOADED_DEPTH_MAX - depth);
+    Ok(parsed.map_err(|_| INVALID_TEXT)?.bytes)
 }
 
 fn utf8(bytes: &[u8]) -> Result<&str, Damaged> {

@@ -1,4 +1,4 @@
-//! Saves a document as its text. While clients wait, a long document is saved in parts.
+//! Saves a document as its text. A long document is printed in parts, so that its text is never whole in memory.
 //!
 //! A snapshot has the length of a string before its bytes. So the parts go over the document twice: first they only
 //! count the bytes of the text, then they write them.
@@ -7,7 +7,7 @@ use super::walk::{Token, Walk};
 use crate::document::tree::Large;
 use crate::document::{Document, Storage};
 use crate::text;
-use dovetail_seam::value_type::{ItemWriter, Position, ValueType};
+use dovetail_seam::value_type::{ItemWriter, Position, ValueType, WHOLE_TEXT_BYTES_MAX};
 
 /// A part ends when it has printed this many bytes.
 const PART_BYTES: usize = 32 << 10;
@@ -23,6 +23,10 @@ pub(super) fn save(
     let is_in_parts = from != Position::START || (out.is_sliced() && document.is_long());
     let root = match document.root().0 {
         Storage::Large(root) if is_in_parts => root,
+        Storage::Large(root) if document.memory() > WHOLE_TEXT_BYTES_MAX => {
+            out.produced_text(&|take| print_in_parts(root, take));
+            return None;
+        }
         _ => {
             out.text(&text::text_of(document.root()));
             return None;
@@ -43,6 +47,17 @@ pub(super) fn save(
             out.begin_text(counted + text.len());
             Some(Position(0, WRITING))
         }
+    }
+}
+
+/// Passes the whole text to `take`, part by part.
+fn print_in_parts(root: &Large, take: &mut dyn FnMut(&[u8])) {
+    let mut text = Vec::new();
+    let mut next = Some(0);
+    while let Some(offset) = next {
+        text.clear();
+        next = print_part(root, offset, &mut text);
+        take(&text);
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests of the saved forms of documents.
 
 use super::load;
+use super::long_text::{self, BATCH_BYTES};
 use crate::document::tests::{Random, pack};
 use crate::document::{Document, LOADED_DEPTH_MAX};
 use crate::text;
 use dovetail_seam::value_type::ModuleItem::{Double, Text, Unsigned};
 use dovetail_seam::value_type::{
-    ItemReader, ItemWriter, ModuleItem, ModuleValue, Position, Rebuilt,
+    ItemReader, ItemWriter, ModuleItem, ModuleValue, Position, Rebuilt, ValueType as _,
 };
 
 /// Receives the one string of a saved document.
@@ -242,4 +243,72 @@ fn the_digest_ignores_the_order_of_members_and_nothing_else() {
     assert_ne!(original, digest(r#"[{"a":1.0,"b":[2,3]}]"#));
     assert_ne!(original, digest(r#"[{"a":1,"b":[3,2]}]"#));
     assert_ne!(original, digest(r#"[{"a":1,"c":[2,3]}]"#));
+}
+
+/// A text with long containers in each other, short ones between them, and strings that look like punctuation.
+fn long_text(seed: usize) -> String {
+    let mut random = Random::new(seed);
+    let mut values = || {
+        let values = (0..).map(|_| text_of_value(&mut random));
+        let mut bytes = 0;
+        let values = values.take_while(|value| {
+            bytes += value.len();
+            bytes < 2 * BATCH_BYTES
+        });
+        values.collect::<Vec<_>>()
+    };
+
+    let array = values().join(r#","],\\\"{\\","#);
+    let members = values().into_iter().enumerate();
+    let members: Vec<_> = members
+        .map(|(n, value)| format!(r#""m,{n}":{value}"#))
+        .collect();
+    let object = members.join(",");
+    format!(r#"{{"a[":[[{array}],1,{{{object}}}],"b":[],"c\"":{{{object}}},"d":null}}"#)
+}
+
+fn text_of_value(random: &mut Random) -> String {
+    let document = Document::new(&pack(&random.value(200)));
+    String::from_utf8(text::text_of(document.root())).unwrap()
+}
+
+/// The text of the document that the parser makes of `json` in one piece.
+fn parsed_whole(json: &str) -> Option<String> {
+    let document = Document::new(&text::parse(json, LOADED_DEPTH_MAX).ok()?.bytes);
+    String::from_utf8(text::text_of(document.root())).ok()
+}
+
+#[test]
+fn a_long_text_loads_in_batches_as_it_does_whole() {
+    let json = long_text(1);
+    let document = long_text::load(json.clone().into_bytes()).unwrap();
+    document.check();
+    assert!(parsed_whole(&json).is_some());
+    assert!(loaded(3, &[string(&json)]) == parsed_whole(&json));
+}
+
+#[test]
+fn the_punctuation_between_batches_is_checked() {
+    let long = format!("[{}1]", "1234567,".repeat(BATCH_BYTES / 8));
+    let spaces = " ".repeat(BATCH_BYTES);
+    let deep = |levels| format!("{}L{}", "[".repeat(levels), "]".repeat(levels));
+    let forms = r#"[L] [L,L] [L,] [,L] [L,,L] [1,,L] [LL] [1L] [L1] [L} [L L] {L} {"a":L} {"a"L} {"a":1L} {1:L} ["a":L]
+        [L_] [_L] _L L_ [S] [S,L] [L,S] [L,[S]] {"a":L,"b":1,"a":2} {"a":1,"b":L,"a":L} [L,"\ ["L]"#;
+    let forms = forms.split_whitespace().map(str::to_owned);
+
+    for form in forms.chain([deep(LOADED_DEPTH_MAX - 1), deep(LOADED_DEPTH_MAX)]) {
+        let json = form
+            .replace('_', " ")
+            .replace('S', &spaces)
+            .replace('L', &long);
+        assert!(loaded(3, &[string(&json)]) == parsed_whole(&json), "{form}");
+    }
+}
+
+#[test]
+fn a_huge_document_is_never_printed_whole() {
+    let json = format!("[{}0]", format!("\"{}\",", "x".repeat(1000)).repeat(5000));
+    let saved = saved(&document(&json), false);
+    assert!(saved.text == json.as_bytes());
+    assert!(saved.longest_part < 64 << 10);
 }
