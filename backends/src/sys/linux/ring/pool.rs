@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The number of buffers, a power of two. The kernel uses them in turn, so large messages make them all resident. If more
 /// connections have input at once, the others get theirs in the next iteration.
-pub(super) const BUFFERS: u16 = 256;
+pub(super) const BUFFERS: u16 = 64;
 /// One receive must be able to bring a whole share. Small messages touch only the first page.
 const BUFFER_BYTES: usize = Share::Client.bytes();
 /// Bytes before the first buffer: the ring of free buffers, rounded up so that the buffers are aligned.
