@@ -165,17 +165,18 @@ fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
 }
 
 #[test]
-fn without_room_for_a_transfer_file_the_default_forks_if_that_is_safe() {
-    for (disk, available, forks) in [(2000, 9000, 0), (1000, 9000, 1), (1000, 500, 0)] {
+fn without_room_for_a_transfer_file_the_default_forks_unless_the_memory_is_full() {
+    for (disk, unused, forks) in [(2000, 100, 0), (1000, 100, 1), (1000, 1, 0)] {
         let mut rig = Rig::new();
         rig.ask("CONFIG SET repl-diskless-sync-delay 0");
         rig.disk.set_capacity(Some(disk * MB));
         rig.server.process.set_used_memory(600 * MB);
-        rig.server.process.set_available_memory(available * MB);
+        rig.server.process.set_available_memory(700 * MB);
+        rig.server.process.set_unused_memory(unused * MB);
         rig.send(WRITER, "REPLCONF capa eof");
         rig.send(WRITER, "SYNC");
         rig.pass(1);
-        assert_eq!(rig.number("total_forks"), forks, "{disk}, {available} MB");
+        assert_eq!(rig.number("total_forks"), forks, "{disk}, {unused} MB");
         assert_eq!(rig.number("sync_full"), 1);
     }
 }
@@ -238,12 +239,12 @@ fn large_values_count_as_soon_as_they_are_loaded_and_until_they_go() {
 fn a_child_that_exhausts_the_memory_gives_way_to_slices_for_an_hour() {
     let mut rig = Rig::with_queue();
     rig.server.process.set_available_memory(160 * MB);
-    rig.server.process.set_unused_memory(11 * MB);
+    rig.server.process.set_unused_memory(6 * MB);
     rig.begin_save();
     rig.pass(SECOND_US);
     assert!(rig.ask("INFO").contains("current_save_by:fork"));
 
-    rig.server.process.set_unused_memory(9 * MB);
+    rig.server.process.set_unused_memory(4 * MB);
     rig.pass(1000);
     assert!(rig.ask("INFO").contains("current_save_by:slices"));
     assert_eq!(rig.ask("RPUSH other job"), ":1\r\n");
@@ -335,6 +336,25 @@ fn a_script_that_changes_an_undeclared_huge_value_holds_back_no_writer() {
     rig.finish_save();
     let len = Rig::on(rig.disk).ask("STRLEN key:0");
     assert_eq!(len, format!(":{}\r\n", 2 * BUFFER_LIMIT));
+}
+
+#[test]
+fn a_script_waits_for_a_huge_value_that_it_gets_in_argv() {
+    let mut rig = Rig::new();
+    rig.ask("CONFIG SET snapshot-method slices");
+    rig.ask(&format!("DEBUG POPULATE 1 key {}", 2 * BUFFER_LIMIT));
+    rig.server.process.set_used_memory(30 * MB);
+    rig.begin_save();
+
+    let script = "EVAL return(redis.call('DEL',ARGV[1])) 0";
+    assert_eq!(rig.ask(&format!("{script} other")), ":0\r\n");
+    rig.send(WRITER, &format!("{script} key:0"));
+    rig.pass(1000);
+    assert_eq!(rig.replies[WRITER], "");
+
+    rig.finish_save();
+    assert_eq!(rig.replies[WRITER], ":1\r\n");
+    assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), ":1\r\n");
 }
 
 #[test]

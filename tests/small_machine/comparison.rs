@@ -156,7 +156,7 @@ impl<'a> Comparison<'a> {
         Ok(Verdict::Passed)
     }
 
-    /// The first memory limit under which the kernel does not kill Redis, and the outcome there.
+    /// The first memory limit under which Redis is not killed and refuses no write, and the outcome there.
     fn smallest_machine_for_redis(&self, cell: Cell) -> Result<(u64, Outcome)> {
         let at_rest = if cell.is_cache() {
             AT_REST_MIN
@@ -169,7 +169,10 @@ impl<'a> Comparison<'a> {
 
         for memory in of_guide.into_iter().chain(larger) {
             let outcome = self.trial(&self.redis, cell, memory)?;
-            if !outcome.ran_out_of_memory {
+            // The `maxmemory` of a cache grows with its machine.
+            let error = outcome.result.as_ref().err();
+            let has_refused = error.is_some_and(|error| error.to_string().contains("-OOM "));
+            if !outcome.ran_out_of_memory && !has_refused {
                 return Ok((memory, outcome));
             }
         }

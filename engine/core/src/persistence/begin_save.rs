@@ -5,7 +5,7 @@
 use super::caches::Caches;
 use super::forkless::{Route, Slices};
 use super::save::SaveContext;
-use super::save_method::Alternative;
+use super::save_method::{Alternative, purge_if_short};
 use super::state::{PersistenceState, RunningSave, SavedBy};
 use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
@@ -130,6 +130,7 @@ impl PersistenceState {
             return Err(error.clone().into());
         }
         self.make_room_for_save(purpose, context.config, context.host);
+        purge_if_short(context.host);
         let save = self.store.begin_save(context.now, purpose);
         let mut save: Save = save?;
         debug_assert_eq!(
@@ -239,6 +240,7 @@ impl PersistenceState {
     ) -> Result<String, SeamError> {
         let save = transfer_save(self, context.config, context.now);
         let streamed = Destination::Replicas(&save);
+        purge_if_short(context.host);
 
         // A child can wait for replicas without harm, unless it keeps replaced values in the cold store meanwhile.
         if options.cold.is_none() {
@@ -259,8 +261,6 @@ impl PersistenceState {
             context.log(log_event::SAVE_STARTED, &line);
             // One pause is better than writers that wait for the network. Once they have had to, so is the risk for the memory.
             let alternative = if wanted.attempt.follows_held_writes() {
-                // The buffers of the last attempt may still be resident, and copy-on-write needs their room.
-                context.host.purge_memory();
                 Alternative::StreamThatHeldWrites
             } else {
                 Alternative::Stream

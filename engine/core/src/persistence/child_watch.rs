@@ -4,13 +4,15 @@
 //! A host that does not know its free memory leaves the child alone, as Redis does.
 
 use super::bgsave::begin_save_again;
-use super::save_method::RESERVE_SHARE;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
 
-/// The reserve must last for one turn of a client, so it need not grow with the machine.
+/// The reserve is the available memory divided by this. A larger one would cancel children that Redis lets finish.
+const RESERVE_SHARE: u64 = 32;
+/// It must last for one turn of a client, whatever the size of the machine is.
+const RESERVE_BYTES_MIN: u64 = 4 << 20;
 const RESERVE_BYTES_MAX: u64 = 128 << 20;
 /// The highest rate of copy-on-write: each page of 4 KB takes a page fault of about 2 microseconds.
 const COPIED_BYTES_PER_MICRO: u64 = 2048;
@@ -20,7 +22,8 @@ const CHECK_PERIOD_MAX: Micros = Micros::from_millis(100);
 
 /// The bytes that copy-on-write may still take. `None` if the host does not know.
 pub(super) fn spare_memory(host: &mut dyn Host) -> Option<u64> {
-    let reserve = (host.available_memory() / RESERVE_SHARE).min(RESERVE_BYTES_MAX);
+    let share = host.available_memory() / RESERVE_SHARE;
+    let reserve = share.clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
     Some(host.unused_memory()?.saturating_sub(reserve))
 }
 

@@ -3,6 +3,7 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::caches::Caches;
+use super::save_method::purge_if_short;
 use super::state::{PersistenceState, RunningSave, SYNC_BYTES, SaveHistory, SavedBy};
 use super::transfer_file::TransferFile;
 use super::write_dataset::{SnapshotOptions, write_file};
@@ -236,6 +237,7 @@ impl PersistenceState {
     /// Writes the snapshot file in this process, and lets the backend install it.
     fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         self.make_room_for_save(SaveKind::Snapshot, context.config, context.host);
+        purge_if_short(context.host);
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
         let mut save = save.map_err(|error| error.to_string())?;
         // The other members would take one long sync of the whole file for a stalled disk.

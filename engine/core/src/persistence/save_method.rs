@@ -8,7 +8,7 @@ use super::save::SaveContext;
 use super::state::PersistenceState;
 use dovetail_base::Micros;
 use dovetail_config::ClientClass;
-use dovetail_seam::host::ProcessStats;
+use dovetail_seam::host::{Host, ProcessStats};
 
 /// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
 const ONE_CORE_PERCENT: u64 = 100;
@@ -18,7 +18,7 @@ const FORKED_BYTES_MAX: u64 = 512 << 20;
 const FORKED_BYTES_MAX_ON_ONE_CORE: u64 = 128 << 20;
 /// Copies of data must leave the available memory divided by this free: for page tables, the buffers of a child, and the
 /// part of the file that is not on disk yet.
-pub(super) const RESERVE_SHARE: u64 = 16;
+const RESERVE_SHARE: u64 = 16;
 /// Encoding a collection takes up to this many times as long as forking the same amount of memory.
 const ENCODING_COST_FACTOR: u64 = 128;
 /// After a child has run out of memory, saves use slices for this long. The writes that caused it may have been a burst.
@@ -39,6 +39,16 @@ pub(super) enum Alternative {
 pub(crate) fn free_memory(stats: &ProcessStats) -> Option<u64> {
     let available = stats.available_memory;
     (available > 0).then(|| available.saturating_sub(stats.rss + available / RESERVE_SHARE))
+}
+
+/// Returns the allocator's unused pages to the kernel if they may be more than the free memory. The allocator keeps them for some
+/// seconds, but a child process, the kernel's buffers and a file on a tmpfs cannot use them.
+pub(super) fn purge_if_short(host: &mut dyn Host) {
+    let stats = host.process_stats();
+    let unused = stats.rss.saturating_sub(stats.used_memory);
+    if free_memory(&stats).is_some_and(|free| free < unused) {
+        host.purge_memory();
+    }
 }
 
 impl PersistenceState {
@@ -70,15 +80,14 @@ impl PersistenceState {
             return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
         }
 
+        // Slices would make writers wait, so a child is worth trying until it runs out of memory.
         let large_bytes = context.keyspace.large_value_bytes() as u64;
-        if large_bytes > stats.used_memory / ENCODING_COST_FACTOR {
+        let has_large_values = large_bytes > stats.used_memory / ENCODING_COST_FACTOR;
+        if has_large_values || alternative == Alternative::Stream {
             let is_full = spare_memory(context.host) == Some(0);
             return is_full.then(|| "hardly any memory is free".to_owned());
         }
 
-        if alternative == Alternative::Stream {
-            return lack_of_memory(&stats, 0);
-        }
         // A copy of the data would otherwise take the room for the writes during a full resync.
         let limit = context.config.limits.output_limit(ClientClass::Replica);
         let has_replicas = !context.replication.replicas().is_empty();

@@ -1,7 +1,7 @@
 //! Makes a write wait until a snapshot in slices has written the values that it would change, if these are too large for its buffers.
 //!
 //! Otherwise the snapshot would have to encode them at once, and hold them in memory a second time.
-//! Only the keys that a command names can be checked. Decision 0016 lists the changes that do not wait.
+//! Only the keys among the arguments of a command can be checked. Decision 0016 lists the changes that do not wait.
 
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::request_info::{commands_of_exec, effective_flags};
@@ -12,6 +12,10 @@ use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CommandId, KeyFlags};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Args;
+use std::collections::BTreeSet;
+
+/// The command, the script and the number of keys.
+const SCRIPT_HEAD_ARGS: usize = 3;
 
 /// Whether the request of a client must wait for the values that it would change.
 #[inline]
@@ -91,6 +95,18 @@ fn each_changed_key<'a>(
     let expires = keyspace.has_expired_elements() && (writes || keyspace.expires_by_removal());
     if !writes && !expires {
         return;
+    }
+
+    // Many scripts get the names of their keys in ARGV. SKIP_MONITOR marks exactly the commands that run scripts.
+    if writes
+        && ctx
+            .commands
+            .row(command)
+            .flags
+            .intersects(Flags::SKIP_MONITOR)
+    {
+        let names: BTreeSet<&[u8]> = args.iter_from(SCRIPT_HEAD_ARGS).collect();
+        return names.into_iter().for_each(|name| visit(keyspace.key(name)));
     }
 
     // The command itself reports an invalid number of keys.
