@@ -418,7 +418,13 @@ impl Machine for Engine {
     /// step of `before_sleep` is due, or not at all if a script or a shutdown is ready to continue.
     fn wait_timeout(&mut self, now: Now) -> Option<Micros> {
         let is_suspended = self.server.is_unit_suspended();
-        if !is_suspended {
+        if is_suspended {
+            // The slices of a slow script are work too. Otherwise a blocked server would look idle.
+            let length = now.monotonic.minus(self.server.now.monotonic);
+            self.server
+                .stats
+                .add(stats::Counter::IterationMicros, length.0);
+        } else {
             self.measure_iteration(now);
         }
         timers::restart_after_long_iteration(&mut self.server, now.monotonic);

@@ -1,7 +1,8 @@
-//! The alerts of a replica whose primary is dead, is frozen, or refuses its login.
+//! The alerts for a primary that is frozen or refuses the login, and for a slow script.
 
 use super::Rig;
 use super::replication::{attach_replica, follow_primary, greet, info, rig_with};
+use dovetail_seam::machine::Machine as _;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 const LOGIN_FAILED: &str = "primary-login-failed";
@@ -95,4 +96,22 @@ fn the_silence_of_a_frozen_primary_counts_from_its_last_data() {
     rig.connected(again, Ok(()));
     let alert = alert_after(&mut rig, client, 1, "primary-lost");
     assert!(alert.contains("127.0.0.1:7000 for 71 s"), "{alert}");
+}
+
+#[test]
+fn the_time_of_a_slow_script_counts_as_busy() {
+    let (mut rig, scripter) = rig_with(&[(b"busy-reply-threshold", b"1")]);
+    let client = rig.connect();
+    rig.send(scripter, b"EVAL \"while true do end\" 0\r\n");
+    rig.end_iteration();
+    rig.millis += 700;
+    rig.engine.wait_timeout(rig.now());
+
+    assert_eq!(rig.run(client, &["SCRIPT KILL"]), "+OK\r\n");
+    rig.end_iteration();
+    let stats = rig.run(client, &["INFO stats"]);
+    assert!(
+        stats.contains("eventloop_duration_sum:700000\r\n"),
+        "{stats}"
+    );
 }
