@@ -9,6 +9,7 @@ mod advise;
 mod args;
 mod benchmarks;
 mod compare;
+mod escape;
 mod list;
 mod load;
 mod measure;
@@ -24,7 +25,6 @@ mod sweep;
 mod trace;
 mod version;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -63,8 +63,7 @@ pub fn main_with(backends: Backends) -> ExitCode {
         run(task)
     });
     ended.unwrap_or_else(|error| {
-        // If standard error is closed, the exit code still reports the failure.
-        writeln!(std::io::stderr(), "Error: {error:#}").ok();
+        report::print_aside(&format!("Error: {error:#}"));
         ExitCode::FAILURE
     })
 }

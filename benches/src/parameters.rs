@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::benchmarks::miss_ratio::{CACHE, CacheSize};
+use crate::escape::shell_line;
 use crate::record::distinct;
 
 /// Separates the ends of a range.
@@ -492,19 +493,6 @@ impl fmt::Display for Scenario {
     }
 }
 
-/// Joins `args` into a command line for a shell.
-pub(crate) fn shell_line(args: &[String]) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=,.:/+%@".contains(letter);
-    let quoted = args.iter().map(|arg| {
-        if !arg.is_empty() && arg.chars().all(is_plain) {
-            arg.clone()
-        } else {
-            format!("'{}'", arg.replace('\'', "'\\''"))
-        }
-    });
-    quoted.collect::<Vec<_>>().join(" ")
-}
-
 /// Parses a scenario from a text such as `clients=1 keys=5`.
 #[cfg(test)]
 pub(crate) fn scenario(text: &str) -> Scenario {
@@ -558,12 +546,6 @@ mod tests {
         let scenario = scenario("workload=../set bytes=100..4k");
         assert_eq!(scenario.short_name(), "../set, bytes 100..4k");
         assert_eq!(scenario.in_words("bytes"), "100 to 4k");
-    }
-
-    #[test]
-    fn arguments_with_spaces_are_quoted() {
-        let params = ["a=b,c", "it's", "x y"].map(str::to_owned);
-        assert_eq!(shell_line(&params), "a=b,c 'it'\\''s' 'x y'");
     }
 
     #[test]

@@ -39,11 +39,15 @@ fn start(options: &[&str]) -> Server {
 
 /// Records the `traffic` into `app.txt` in the server's folder, if `record` begins. Returns all that it has printed.
 fn record(server: &Server, args: &[&str], traffic: impl FnOnce()) -> String {
+    record_into("app.txt", server, args, traffic)
+}
+
+fn record_into(file: &str, server: &Server, args: &[&str], traffic: impl FnOnce()) -> String {
     let mut recorder = Command::new(PROGRAM)
         .current_dir(server.dir())
         .arg("record")
         .args(args)
-        .args(["app.txt", "--minutes", "10"])
+        .args([file, "--minutes", "10"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -70,6 +74,16 @@ fn say(server: &Server, lines: &[&str]) {
     for line in lines {
         assert!(!client.say(line).expect("a reply").is_error(), "{line}");
     }
+}
+
+#[test]
+fn next_command_has_the_name_of_the_file_in_one_word() {
+    let server = start(&[]);
+    let url = format!("redis://127.0.0.1:{}", server.port());
+    let text = record_into("my shop.txt", &server, &[&url], || {
+        say(&server, &["SET key value"]);
+    });
+    assert!(text.contains("pollers 'workload=my shop.txt'`"), "{text}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ use dovetail_testkit::Value;
 use super::cache::{Database, ask_each, databases, measure};
 use super::monitor::{MONITOR_WARNING, Monitor, Next, backlog_limit, without_unread_bytes};
 use super::{countdown, observation_time, remote_of, with_remedy};
+use crate::escape::shell_line;
 use crate::load::recorded::{
     Directives, LargeKey, MEMBERS, Mark, Memory, RECORDER, RecordedServer, Totals, is_message,
     is_subscription,
@@ -117,9 +118,10 @@ fn record(args: &RecordArgs) -> Result<()> {
         bail!("no client has sent a command: record while the application runs");
     }
 
+    let workload = shell_line(&[format!("workload={path}")]);
     print_text(&format!(
         "Wrote {lines} commands to {path}. It holds your keys and values, so keep it private.\n\
-         Next, run `dovetail-bench pollers workload={path}`, or persistence, eviction or replication."
+         Next, run `dovetail-bench pollers {workload}`, or persistence, eviction or replication."
     ));
     Ok(())
 }

@@ -1,12 +1,15 @@
 //! Shows the progress of a run and the time that remains: as a bar on a terminal, and as occasional lines in a pipe.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::escape::for_terminal;
+use crate::report::print_aside;
 
 /// How often the bar is drawn on a terminal, and how often a line is written to a pipe.
 const DRAW_EVERY: Duration = Duration::from_secs(1);
@@ -29,10 +32,8 @@ fn current_steps() -> MutexGuard<'static, Option<ProgressBar>> {
 
 /// Writes a line about the course of the run to standard error, unless that is a terminal, which keeps only the results.
 pub(crate) fn log(line: &str) {
-    let mut stderr = std::io::stderr();
-    if !stderr.is_terminal() {
-        // A closed pipe must not end the run.
-        writeln!(stderr, "{line}").ok();
+    if !std::io::stderr().is_terminal() {
+        print_aside(line);
     }
 }
 
@@ -44,7 +45,7 @@ pub(super) fn announce(seconds: f64) {
         minutes => format!("{minutes} minutes"),
     };
     let line = format!("This takes about {time}. Ctrl-C shows what is known by then.");
-    writeln!(std::io::stderr(), "{line}").ok();
+    print_aside(&line);
 }
 
 /// The work that remains when a round begins.
@@ -109,7 +110,7 @@ impl Progress {
                 if !is_pipe {
                     let (percent, line) = status(run_start, round_start, &outlook);
                     bar.set_position(percent.into());
-                    bar.set_message(line);
+                    bar.set_message(for_terminal(&line));
                 }
                 if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                     break;

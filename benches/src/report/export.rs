@@ -13,6 +13,7 @@ use super::{
     Table, capital, lessons, overview, pdf, sweeps, timeline, traces, write_bytes, write_text,
 };
 use crate::benchmarks::miss_ratio;
+use crate::escape::for_spreadsheet;
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -208,13 +209,18 @@ pub(super) fn file_name(title: &str) -> String {
 }
 
 fn csv(table: &Table) -> String {
-    let cell = |cell: &String| match cell.as_str() {
-        "-" => String::new(),
-        text if text.contains([',', '"', '\n']) => format!("\"{}\"", text.replace('"', "\"\"")),
-        text => text.to_owned(),
-    };
-    let line = |row: &Vec<String>| row.iter().map(cell).collect::<Vec<_>>().join(",") + "\n";
-    table.rows.iter().map(line).collect()
+    let mut writer = csv::WriterBuilder::new()
+        .flexible(true)
+        .from_writer(Vec::new());
+    for row in &table.rows {
+        let cells = row.iter().map(|cell| match cell.as_str() {
+            "-" => String::new(),
+            text => for_spreadsheet(text).into_owned(),
+        });
+        writer.write_record(cells).expect("memory can be written");
+    }
+    let bytes = writer.into_inner().expect("memory can be written");
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Formats a table as a LaTeX `tabular` that needs no package, with `comments` above it.

@@ -7,7 +7,7 @@ use dovetail_base::glob::{self, CaseFold};
 use super::advice::wrapped;
 use super::{Table, number, thousands};
 use crate::benchmarks::eviction::{Family, RecordedKeys};
-use crate::parameters::shell_line;
+use crate::escape::shell_line;
 
 /// The table has the families with the most bytes and those with the most keys, this many of each.
 const SHOWN_MAX: usize = 15;

@@ -32,6 +32,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use dovetail_backends::sys::file::is_device_or_pipe;
 
+use crate::escape::for_terminal;
 use crate::parameters::owned;
 
 /// The placeholder for the value of an invalid row.
@@ -40,7 +41,13 @@ const INVALID: &str = "INVALID";
 /// Prints a line or a paragraph to standard output.
 pub(crate) fn print_text(text: &str) {
     // Ignore a closed pipe (`| head`): the JSON record must still be written.
-    writeln!(std::io::stdout().lock(), "{text}").ok();
+    writeln!(std::io::stdout().lock(), "{}", for_terminal(text)).ok();
+}
+
+/// Prints a line that is no result to standard error.
+pub(crate) fn print_aside(text: &str) {
+    // A closed pipe must not end the run, and the exit code still reports a failure.
+    writeln!(std::io::stderr(), "{}", for_terminal(text)).ok();
 }
 
 /// Reads a text file. An error names the file.

@@ -4,7 +4,6 @@
 //! 3. it restores only the directives that the benchmark has set. The caller must have the user's consent to [`TAKEOVER`].
 
 use std::collections::HashMap;
-use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,6 +11,7 @@ use anyhow::{Result, bail, ensure};
 
 use crate::compare::interrupt;
 use crate::load::{Client, Endpoint, texts};
+use crate::report::print_aside;
 
 /// What a lease does, for the messages that ask for consent.
 pub(crate) const TAKEOVER: &str = "deletes all keys and search indexes of the server, in every database, including those that other \
@@ -90,11 +90,7 @@ impl Drop for Lease {
                 HAS_FAILED_TO_RESTORE.store(true, Ordering::Relaxed);
                 let addr = node.endpoint.nodes[0].addr;
                 // There is no other place to report it.
-                writeln!(
-                    std::io::stderr(),
-                    "Warning: {addr} is not restored: {error:#}"
-                )
-                .ok();
+                print_aside(&format!("Warning: {addr} is not restored: {error:#}"));
             }
         }
     }

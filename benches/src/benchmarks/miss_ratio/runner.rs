@@ -10,7 +10,8 @@ use indicatif::ProgressBar;
 use super::results::{Entry, Results};
 use super::shard::Shard;
 use super::workers::{Plan, Queue, Unloaded};
-use crate::parameters::{Role, number, rounded_down, shell_line, texts_of, values_of};
+use crate::escape::{for_terminal, shell_line};
+use crate::parameters::{Role, number, rounded_down, texts_of, values_of};
 use crate::record::journal::{Header, Journal, Output};
 use crate::record::{Section, Shards};
 use crate::report::print_text;
@@ -211,7 +212,7 @@ impl Sweep<'_> {
                 let replays = results.map_or(1, |results| results.loaded.replays);
                 bar.inc((STEPS_PER_TRACE / replays) as u64);
             }
-            Entry::Loaded(loaded) => bar.set_message(loaded.stats.trace.clone()),
+            Entry::Loaded(loaded) => bar.set_message(for_terminal(&loaded.stats.trace)),
             Entry::Started(_) => {}
         }
         Ok(())
