@@ -84,6 +84,38 @@ fn sweep_with_more_traces_than_open_files_is_summarized() {
 }
 
 #[test]
+fn names_of_files_and_columns_stay_text() {
+    let lab = Lab::with_traces(1);
+    lab.write_trace("traces/=1+1.TXT", 1);
+    let rows: String = (0..300).map(|at| format!("{},1\n", at % 100)).collect();
+    lab.write("traces/red.csv", &format!("key,\x1b[31mhost\n{rows}"));
+    lab.write("traces/\x1b[2J.csv", "");
+
+    let (output, csv) = lab.export(&format!("{SWEEP} traces=traces"));
+    assert!(csv.contains("\n'=1+1,") && !csv.contains("\n="), "{csv}");
+    assert!(output.contains("ignored: \\u{1b}[31mhost"), "{output}");
+    assert!(!output.contains('\x1b'), "{output}");
+    let error = lab.run(&format!("{SWEEP} trace=traces/\x1b[2J.csv"));
+    assert!(
+        error
+            .unwrap_err()
+            .contains("\\u{1b}[2J.csv: has no requests")
+    );
+}
+
+#[test]
+fn separator_that_a_message_asks_for_settles_the_columns() {
+    let lab = Lab::with_traces(0);
+    let rows = (0..300).map(|at| format!("{at};tile:{},{};5\n", at % 10, at / 10 % 10));
+    lab.write("tiles.csv", &rows.collect::<String>());
+
+    let line = format!("{SWEEP} trace=tiles.csv columns=2");
+    assert!(lab.run(&line).unwrap_err().contains("separator=semicolon"));
+    let output = lab.run(&format!("{line} separator=semicolon")).unwrap();
+    assert!(output.contains("300 requests for 100 objects"), "{output}");
+}
+
+#[test]
 fn bad_traces_are_skipped_unless_there_is_no_other() {
     let lab = Lab::with_traces(2);
     let scan: String = (0..200).map(|block| format!("{block}\n")).collect();

@@ -9,7 +9,7 @@ use super::cache::Cache;
 use super::observation::Observation;
 use crate::load::recorded::RECORDER;
 use crate::parameters::rounded_down;
-use crate::trace::Input;
+use crate::trace::Text;
 use crate::trace::monitor::{Decoder, Lines, Misses};
 
 /// The totals are noted after this many lines.
@@ -18,7 +18,7 @@ const LINES_PER_STEP: u64 = 256;
 /// Reads the recording of a server with this `maxmemory` and `policy`.
 pub(super) fn read(path: &Path, maxmemory: u64, policy: &str) -> Result<(Cache, Observation)> {
     let cache = Cache::assumed(maxmemory, policy)?;
-    let mut lines = Lines::new(Input::open(File::open(path)?)?.reader);
+    let mut lines = Lines::new(Text::open(File::open(path)?)?);
     let mut decoder = Decoder::new();
     let mut observation = Observation::new(Misses::Inferred);
     for number in 0.. {
@@ -47,6 +47,7 @@ pub(super) fn read(path: &Path, maxmemory: u64, policy: &str) -> Result<(Cache, 
         "has no writes, so it does not show how large the values are"
     );
     observation.note_ignored(decoder.ignored);
+    observation.notes.extend(lines.remark());
     observation.notes.push(
         "A recording has no replies, so sizes are estimated from the arguments, a read counts as a miss if a write \
          follows it, and the error leaves these guesses out. Watching the server is more accurate."

@@ -70,10 +70,10 @@ enum Only {
 const CONDITIONS: &[(&str, &str, Only)] = &[
     ("eviction", "flush", Only::Beside("live")),
     ("eviction", "evictable", Only::Beside("workload")),
-    ("eviction", "with-ttl ttls permanent bytes warm-up requests traces format columns header", Only::Without("workload")),
+    ("eviction", "with-ttl ttls permanent bytes warm-up requests traces format columns separator header", Only::Without("workload")),
     ("eviction miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
     ("eviction miss-ratio", "skew", Only::With("trace", "zipf scan")),
-    ("eviction miss-ratio", "format columns header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
+    ("eviction miss-ratio", "format columns separator header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
     ("miss-ratio", "bytes", Only::With("metadata", "charged")),
     ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
     ("persistence", "keys bytes clients pipeline seconds syscalls", Only::Without("workload")),

@@ -34,6 +34,7 @@ use dovetail_backends::sys::file::is_device_or_pipe;
 
 use crate::escape::for_terminal;
 use crate::parameters::owned;
+use crate::trace::decoded;
 
 /// The placeholder for the value of an invalid row.
 const INVALID: &str = "INVALID";
@@ -50,9 +51,10 @@ pub(crate) fn print_aside(text: &str) {
     writeln!(std::io::stderr(), "{}", for_terminal(text)).ok();
 }
 
-/// Reads a text file. An error names the file.
+/// Reads a text file in UTF-8 or UTF-16. An error names the file.
 pub(crate) fn read_text(path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+    let text = fs::File::open(path).and_then(|file| std::io::read_to_string(decoded(file)));
+    text.with_context(|| format!("reading {}", path.display()))
 }
 
 /// Reads a JSON file. An error names the file.
@@ -234,6 +236,15 @@ mod tests {
         std::io::Read::read_exact(&mut reader, &mut text).unwrap();
         assert_eq!(&text, b"page");
         assert_eq!(fs::read(&target).unwrap(), b"page");
+    }
+
+    #[test]
+    fn json_may_have_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"\xef\xbb\xbf[7]"[..], b"\xff\xfe[\x007\0]\0"] {
+            fs::write(&file, bytes).unwrap();
+            assert_eq!(read_json::<[u8; 1]>(file.path()).unwrap(), [7]);
+        }
     }
 
     #[test]

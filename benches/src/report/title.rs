@@ -31,7 +31,9 @@ fn name_of(path: &str) -> &str {
     let mut name = parts.find(|part| !part.is_empty()).unwrap_or(path);
     while let Some((stem, extension)) = name.rsplit_once('.')
         && !stem.is_empty()
-        && EXTENSIONS.split(' ').any(|known| known == extension)
+        && EXTENSIONS
+            .split(' ')
+            .any(|known| known.eq_ignore_ascii_case(extension))
     {
         name = stem;
     }

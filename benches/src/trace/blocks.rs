@@ -1,19 +1,22 @@
 //! Reads the block traces of the ARC and LIRS papers as they are published. Each block is an object without a size.
 
-use std::io::BufRead;
-
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use super::builder::Builder;
+use super::numbers::whole;
+use super::rows::Text;
 
 /// Reads lines with the first block, the number of blocks, and two fields to ignore. Each block is one request.
-pub(super) fn lis(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String> {
-    let read = each_line(reader, all, |fields, all| {
-        let &[first, count, _, _] = fields else {
+pub(super) fn lis(text: Text<'_>, all: &mut Builder) -> Result<String> {
+    let read = each_line(text, all, |line, all| {
+        let mut fields = line
+            .split(u8::is_ascii_whitespace)
+            .filter(|field| !field.is_empty());
+        let (Some(first), Some(count), 2) = (fields.next(), fields.next(), fields.count()) else {
             bail!("does not have 4 fields");
         };
-        let first = number(first)?;
-        let end = first.checked_add(number(count)?);
+        let first: u64 = whole(first)?;
+        let end = first.checked_add(whole(count)?);
         for block in first..end.context("has too many blocks")? {
             if all.is_full() {
                 break;
@@ -27,36 +30,34 @@ pub(super) fn lis(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String>
 }
 
 /// Reads one block number per line. Some of these traces also have lines with an asterisk, which are no requests.
-pub(super) fn lirs(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String> {
-    let read = each_line(reader, all, |fields, all| match fields {
-        ["*"] => Ok(()),
-        [block] => all.add_access(number(block)?, 1),
-        _ => bail!("has more than one field"),
+pub(super) fn lirs(text: Text<'_>, all: &mut Builder) -> Result<String> {
+    let read = each_line(text, all, |line, all| {
+        if line == b"*" {
+            all.skip_lines(1);
+            return Ok(());
+        }
+        ensure!(
+            !line.iter().any(u8::is_ascii_whitespace),
+            "has more than one field"
+        );
+        all.add_access(whole(line)?, 1)
     });
     read.context("cannot be read as lirs, so pass its format=")?;
-    Ok("one block number per line, without the lines that have only *".to_owned())
+    Ok("one block number per line".to_owned())
 }
 
-fn number(field: &str) -> Result<u64> {
-    let number = field.parse();
-    number.with_context(|| format!("'{field}' is not a whole number"))
-}
-
-/// Calls `add` with the fields of each line that has any, until the input ends or `all` is full.
+/// Calls `add` with each line that is not empty, until the text ends or `all` is full.
 fn each_line(
-    reader: &mut dyn BufRead,
+    text: Text<'_>,
     all: &mut Builder,
-    add: impl Fn(&[&str], &mut Builder) -> Result<()>,
+    add: impl Fn(&[u8], &mut Builder) -> Result<()>,
 ) -> Result<()> {
-    let mut line = String::new();
-    let mut number = 0_u64;
-    while !all.is_full() && reader.read_line(&mut line)? > 0 {
-        number += 1;
-        let fields = Vec::from_iter(line.split_ascii_whitespace());
-        if !fields.is_empty() {
-            add(&fields, all).with_context(|| format!("line {number}"))?;
+    let mut lines = text.lines();
+    while !all.is_full() && lines.advance()? {
+        match lines.line() {
+            [] => all.skip_lines(1),
+            line => add(line, all).with_context(|| format!("line {}", lines.number))?,
         }
-        line.clear();
     }
     Ok(())
 }
@@ -65,11 +66,11 @@ fn each_line(
 mod tests {
     use super::*;
 
-    type Reader = fn(&mut dyn BufRead, &mut Builder) -> Result<String>;
+    type Reader = fn(Text<'_>, &mut Builder) -> Result<String>;
 
     fn keys(reader: Reader, text: &str, limit: Option<u64>) -> Result<Vec<u32>> {
         let mut all = Builder::new(limit)?;
-        let read_as = reader(&mut text.as_bytes(), &mut all)?;
+        let read_as = reader(Text::open(text.as_bytes())?, &mut all)?;
         all.finish("t", read_as)?.read_keys()
     }
 
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn asterisks_and_empty_lines_are_no_blocks() {
-        let text = "*\n5\r\n6\n*\r\n5\n\n";
+        let text = "\u{feff}*\n5\r\n6\n*\r\n5\n\n";
         assert_eq!(keys(lirs, text, None).unwrap(), [0, 1, 0]);
     }
 

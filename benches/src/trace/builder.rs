@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::numbering::{Hash, Numbering};
 use super::overflow::{Numbers, Overflow, positions_from};
+use super::rows::lines_without_request;
 use super::spool::{CHUNK_REQUESTS, Spool, Writer};
 use super::stats::{Operations, Popularity};
 use super::timeline::Timeline;
@@ -65,6 +66,7 @@ pub(super) struct Builder {
     batch: Box<Batch>,
     /// The number of accesses of size 0.
     skipped: u64,
+    skipped_lines: u64,
     has_operations: bool,
 }
 
@@ -84,6 +86,7 @@ impl Builder {
                 len: 0,
             }),
             skipped: 0,
+            skipped_lines: 0,
             has_operations: false,
         })
     }
@@ -103,6 +106,11 @@ impl Builder {
     #[inline]
     pub(super) fn set_time(&mut self, time: u64) {
         self.timeline.set_time(time);
+    }
+
+    /// Counts lines of a text that are no requests, such as titles, comments and empty lines.
+    pub(super) fn skip_lines(&mut self, count: u64) {
+        self.skipped_lines += count;
     }
 
     /// Counts a request of the full trace. Returns whether it is kept.
@@ -197,6 +205,9 @@ impl Builder {
         }
         let totals = self.timeline.end;
         ensure!(totals.reads > 0, "has no requests that read an object");
+        if self.skipped_lines > 0 {
+            read_as += &format!(", skipping {}", lines_without_request(self.skipped_lines));
+        }
         if self.skipped > 0 {
             read_as += &format!(", skipping {} requests of size 0", self.skipped);
         }

@@ -8,8 +8,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::input::Input;
+use super::rows::Text;
 use super::text::{self, Dialect};
 use super::{Trace, TraceSelection, TraceStats, binary, blocks, format, monitor};
+use crate::escape::for_terminal;
 
 /// In a trace with more requests than this, some key must repeat.
 const FEW_REQUESTS: usize = 100;
@@ -56,28 +58,34 @@ impl Format {
 
     /// Derives the name of a trace and its format from the name of its file.
     fn of_file_name(file: &str) -> Option<(String, Self)> {
-        let file = file.strip_suffix(".zst").unwrap_or(file);
-        let file = file.strip_suffix(".gz").unwrap_or(file);
-        let file = file.strip_suffix(".bin").unwrap_or(file);
-        let (stem, extension) = file.rsplit_once('.').unwrap_or((file, ""));
+        const ORACLE_GENERAL: &str = ".oraclegeneral";
+        // Windows ignores the case of names. The name of the trace keeps it.
+        let lower = file.to_ascii_lowercase();
+        let lower = lower.strip_suffix(".zst").unwrap_or(&lower);
+        let lower = lower.strip_suffix(".gz").unwrap_or(lower);
+        let lower = lower.strip_suffix(".bin").unwrap_or(lower);
+        let file = &file[..lower.len()];
+
+        let (stem, extension) = lower.rsplit_once('.').unwrap_or((lower, ""));
         let format = match extension {
             "dvt" => Self::Dvt,
             "lcs" => Self::Lcs,
             "vscsi" | "vscsitrace" => Self::Vscsi,
             "csv" | "tsv" | "txt" => Self::Text(Dialect::Any),
             "lis" => Self::Lis,
-            "trace" | "trc" if !file.contains(".oracleGeneral") => Self::Lirs,
+            "trace" | "trc" if !lower.contains(ORACLE_GENERAL) => Self::Lirs,
             "sort" => Self::Text(Dialect::Twitter),
-            _ if is_name_of_twitter(file) => {
+            _ if is_name_of_twitter(lower) => {
                 return Some((file.to_owned(), Self::Text(Dialect::Twitter)));
             }
             // Published names can go on, as in `cluster52.oracleGeneral.sample10.zst`.
             _ => {
-                let (name, rest) = file.split_once(".oracleGeneral")?;
+                let (name, rest) = file.split_at(lower.find(ORACLE_GENERAL)?);
+                let rest = &rest[ORACLE_GENERAL.len()..];
                 return Some((format!("{name}{rest}"), Self::OracleGeneral));
             }
         };
-        Some((stem.to_owned(), format))
+        Some((file[..stem.len()].to_owned(), format))
     }
 
     /// The format that the name of the file at `path` tells.
@@ -131,16 +139,21 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
     let mut all = selection.builder()?;
     let read_as = match format {
         Format::Text(dialect) => {
-            ensure!(!head.contains(&0), "is not text: {}", format_remedy());
-            text::read(&mut reader, dialect, selection.text, &mut all)?
+            let text = Text::decode(reader)?;
+            ensure!(
+                !text.is_binary(),
+                "is not text, or is UTF-16 without a byte order mark: save it as UTF-8, or {}",
+                format_remedy()
+            );
+            text::read(text, dialect, selection.text, &mut all)?
         }
         Format::OracleGeneral => binary::oracle_general(&mut reader, &mut all)?,
         Format::Lcs => binary::lcs(&mut reader, &mut all)?,
         Format::Vscsi => binary::vscsi(&head, &mut reader, &mut all)?,
-        Format::Lis => blocks::lis(&mut reader, &mut all)?,
-        Format::Lirs => blocks::lirs(&mut reader, &mut all)?,
+        Format::Lis => blocks::lis(Text::decode(reader)?, &mut all)?,
+        Format::Lirs => blocks::lirs(Text::decode(reader)?, &mut all)?,
         Format::Dvt => format::parse(&mut reader, &mut all)?,
-        Format::Monitor => monitor::read(&mut reader, &mut all)?,
+        Format::Monitor => monitor::read(Text::decode(reader)?, &mut all)?,
     };
     let is_cut = all.is_full();
     let trace = all.finish(name, read_as)?;
@@ -172,7 +185,7 @@ fn progress(name: &str, bytes: u64) -> Result<ProgressBar> {
     let template = "[{elapsed_precise}] {bar:30} {percent:>3}% {eta} left, reading {wide_msg}";
     Ok(ProgressBar::new(bytes)
         .with_style(ProgressStyle::with_template(template)?)
-        .with_message(name.to_owned())
+        .with_message(for_terminal(name))
         .with_finish(ProgressFinish::AndClear))
 }
 
@@ -229,7 +242,8 @@ impl Folder {
 
 /// Whether a file is hidden, describes the traces, or has the results of a benchmark.
 fn is_document(file: &str) -> bool {
-    let starts = [".", "README", "LICENSE"];
+    let file = file.to_ascii_lowercase();
+    let starts = [".", "readme", "license"];
     let ends = [".md", ".html", ".json", ".journal", ".unfinished"];
     starts.iter().any(|start| file.starts_with(start)) || ends.iter().any(|end| file.ends_with(end))
 }
@@ -245,6 +259,7 @@ mod tests {
             ("P6.lis.zst", "P6", "lis"),
             ("loop.trace.gz", "loop", "lirs"),
             ("w.1.csv", "w.1", "csv"),
+            ("Monday.CSV.GZ", "Monday", "csv"),
             ("cloudPhysicsIO.txt", "cloudPhysicsIO", "csv"),
             ("cloudPhysicsIO.vscsi", "cloudPhysicsIO", "vscsi"),
             (

@@ -1,27 +1,28 @@
-//! Opens the bytes of a trace, and decompresses them if zstd or gzip has compressed them.
+//! Opens the bytes of a trace: decompresses them if zstd or gzip has compressed them, and decodes text.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use anyhow::{Result, bail};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 
 use super::zstd::Frames;
 
 /// The size of the read buffers: large enough to save system calls, and small enough for the CPU cache.
-const BUFFER_BYTES: usize = 128 * 1024;
+pub(super) const BUFFER_BYTES: usize = 128 * 1024;
 /// How many bytes are examined to recognize a format.
-const HEAD_BYTES: u64 = 4096;
+pub(super) const HEAD_BYTES: usize = 64 * 1024;
 
 /// The decompressed contents of a trace file.
-pub(crate) struct Input<'a> {
+pub(super) struct Input<'a> {
     /// A copy of the first bytes. `reader` yields them too.
     pub(super) head: Vec<u8>,
-    pub(crate) reader: Box<dyn BufRead + 'a>,
+    pub(super) reader: Box<dyn BufRead + 'a>,
 }
 
 impl<'a> Input<'a> {
     /// Recognizes compression by the first bytes, whatever the file is called. Fails for any but zstd and gzip.
-    pub(crate) fn open(source: impl Read + 'a) -> Result<Self> {
+    pub(super) fn open(source: impl Read + 'a) -> Result<Self> {
         let raw = Self::peek(source)?;
         let program = match raw.head[..] {
             // A frame with data, or a skippable frame, which `pzstd` writes first.
@@ -31,19 +32,32 @@ impl<'a> Input<'a> {
             [0x1f, 0x8b, 0x08, ..] => return Self::peek(Gzip(MultiGzDecoder::new(raw.reader))),
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "xz",
             [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => "bzip2",
-            [b'P', b'K', 3, 4, ..] => "zip",
+            [b'P', b'K', 3, 4, ..] => {
+                bail!("is a zip archive or a workbook: unpack it, or save the sheet as CSV")
+            }
             _ => return Ok(raw),
         };
         bail!("is compressed with {program}: decompress it, or compress it with zstd instead")
     }
 
-    fn peek(mut source: impl Read + 'a) -> Result<Self> {
+    pub(super) fn peek(mut source: impl Read + 'a) -> Result<Self> {
         let mut head = Vec::new();
-        source.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+        source
+            .by_ref()
+            .take(HEAD_BYTES as u64)
+            .read_to_end(&mut head)?;
         let whole = Cursor::new(head.clone()).chain(source);
         let reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, whole));
         Ok(Self { head, reader })
     }
+}
+
+/// Removes a byte order mark, and turns UTF-16 into UTF-8. Other bytes stay as they are, because keys can be any bytes.
+pub(crate) fn decoded(source: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new()
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(source)
 }
 
 /// Decompresses all members of a gzip file, and says that its errors are about that.

@@ -8,8 +8,9 @@ mod format;
 mod input;
 pub(crate) mod monitor;
 mod numbering;
+mod numbers;
 mod overflow;
-mod production;
+mod rows;
 mod sample;
 mod source;
 mod spool;
@@ -25,13 +26,15 @@ use anyhow::{Context as _, Result};
 
 use self::builder::Builder;
 pub(crate) use self::files::Format;
-pub(crate) use self::input::Input;
+use self::input::Input;
+pub(crate) use self::input::decoded;
+pub(crate) use self::rows::Text;
 pub(crate) use self::sample::Sample;
 pub(crate) use self::source::{Source, Stamp};
 use self::spool::{Spool, Writer};
 pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
-pub(crate) use self::text::TextOptions;
+pub(crate) use self::text::{Separator, TextOptions};
 use self::timeline::Timeline;
 
 /// The traces that are built into this program. They are licensed under CC BY 4.0, see
@@ -369,7 +372,7 @@ impl Trace {
         let (dialect, options) = (text::Dialect::Any, TextOptions::default());
         let read = |all: Builder| {
             let mut all = all.with_sample(sample);
-            let read_as = text::read(&mut text.as_bytes(), dialect, options, &mut all)?;
+            let read_as = text::read(Text::open(text.as_bytes())?, dialect, options, &mut all)?;
             all.finish("t", read_as)
         };
         Builder::new(limit).and_then(read).expect("a valid trace")
@@ -551,13 +554,13 @@ not read
             ),
             (
                 load("@/queries", "twitter"),
-                "line 1: has fewer than the 7 columns",
+                "does not have the columns of Twitter's format",
             ),
             (
                 load("@/own", "oracleGeneral"),
                 "has the header of another format",
             ),
-            (load("@/zeros.csv", ""), "is not text: pass format="),
+            (load("@/zeros.csv", ""), "is not text, or is UTF-16 without"),
             (load("cloudphysics", "csv"), "format= applies to files"),
         ];
         for (result, part) in results {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::files::Folder;
 use super::synthetic::SHAPES;
 use super::{BUILT_IN, Format, TextOptions, TraceSelection};
+use crate::escape::shell_line;
 use crate::report::print_text;
 
 /// A trace that can be loaded.
@@ -73,7 +74,10 @@ impl TraceSelection {
             } else if without_file.contains(&name) {
                 None
             } else if Path::new(name).is_dir() {
-                bail!("{name} is a folder: for all its traces, write traces={name} ")
+                bail!(
+                    "{name} is a folder: for all its traces, write {}",
+                    shell_line(&[format!("traces={name}")])
+                )
             } else if name.contains(['/', '.']) || Path::new(name).exists() {
                 Some(Path::new(name))
             } else {
@@ -95,7 +99,7 @@ impl TraceSelection {
         let is_text = |path| matches!(self.format.or(Format::of_path(path)), Some(Format::Text(_)));
         ensure!(
             self.text == TextOptions::default() || paths.any(is_text),
-            "columns= and header= apply to text files, but none of the traces is one"
+            "columns=, separator= and header= apply to text files, but none of the traces is one"
         );
         Ok(sources)
     }

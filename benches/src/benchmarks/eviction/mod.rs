@@ -23,8 +23,8 @@ use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
 use super::miss_ratio::{
-    COLUMNS, FORMAT, HEADER, HIT_RATIO, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
-    warm_up_of,
+    COLUMNS, FORMAT, HEADER, HIT_RATIO, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
+    WARM_UP, warm_up_of,
 };
 use super::replay::WORKLOAD;
 use crate::load::{Client, Endpoint};
@@ -100,6 +100,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         TRACES,
         FORMAT,
         COLUMNS,
+        SEPARATOR,
         HEADER,
         TRACE_KEYS,
         SKEW,

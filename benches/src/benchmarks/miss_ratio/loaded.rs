@@ -22,6 +22,7 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
         format: scenario.given("format").and_then(Format::named),
         text: TextOptions {
             columns: columns.context("columns")?,
+            separator: scenario.given("separator").map(str::parse).transpose()?,
             has_header: scenario.given("header").map(|answer| answer == "yes"),
         },
         limit: whole("requests")

@@ -41,7 +41,7 @@ use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round};
 use crate::server::{Kind, System};
 use crate::sweep::{self, Variant};
-use crate::trace::{Format, Trace};
+use crate::trace::{Format, Separator, Trace};
 
 /// The parameters that choose traces.
 pub(super) const TRACE: Parameter = Parameter::text(
@@ -64,6 +64,13 @@ pub(super) const HEADER: Parameter = Parameter::switch(
     "header",
     "whether text files begin with a header; default: detected",
 );
+pub(super) const SEPARATOR: Parameter = Parameter::text(
+    "separator",
+    "",
+    "what separates the columns of text files; default: detected",
+)
+.one_of(Separator::names)
+.with_role(Role::Setting);
 pub(super) const COLUMNS: Parameter = Parameter::text(
     "columns",
     "",
@@ -151,6 +158,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         TRACES,
         FORMAT,
         COLUMNS,
+        SEPARATOR,
         HEADER,
         TRACE_KEYS,
         SKEW,

@@ -50,7 +50,8 @@ impl VectorFile {
     fn open_checked(path: &str) -> Result<Self> {
         let width = match Path::new(path)
             .extension()
-            .and_then(|extension| extension.to_str())
+            .map(|extension| extension.to_string_lossy().to_ascii_lowercase())
+            .as_deref()
         {
             Some("npy") => None,
             Some("fvecs") => Some(4),

@@ -14,7 +14,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::BufReader;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -227,7 +226,7 @@ impl Recording {
         let mut opened = OPENED.lock().unwrap_or_else(PoisonError::into_inner);
         if !opened.contains_key(path) {
             let file = File::open(path).context(path.to_owned())?;
-            let recording = reader::read(BufReader::new(file)).context(path.to_owned())?;
+            let recording = reader::read(file).context(path.to_owned())?;
             opened.insert(path.to_owned(), Arc::new(recording));
         }
         Ok(Arc::clone(&opened[path]))

@@ -1,7 +1,7 @@
 //! Turns the lines of a recording into steps, and works out which steps must wait for which.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::io::BufRead;
+use std::io::Read;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -14,6 +14,7 @@ use super::command::{
 };
 use super::expired::Expired;
 use super::{Action, CONTROL, LargeKey, MAX_CONNECTIONS, Mark, RECORDER, Recording, Step};
+use crate::trace::Text;
 use crate::trace::monitor::{Decoder, Expiry, Line, Lines, Mention};
 
 /// Clients beyond [`MAX_CONNECTIONS`] share the last connections, this many.
@@ -25,8 +26,8 @@ const TIMEOUT_DELAY: Duration = Duration::from_millis(100);
 /// MONITOR does not show pipelines. But a request that runs so soon after its client's last one has left no time for a round trip.
 const PIPELINE_GAP: Duration = Duration::from_micros(15);
 
-pub(super) fn read(input: impl BufRead) -> Result<Recording> {
-    let mut lines = Lines::new(input);
+pub(super) fn read(input: impl Read) -> Result<Recording> {
+    let mut lines = Lines::new(Text::open(input)?);
     let mut reader = Reader::default();
     reader.connections.push(Connection::default());
 
@@ -45,8 +46,9 @@ pub(super) fn read(input: impl BufRead) -> Result<Recording> {
         );
     }
     reader.push_expired();
-    if lines.is_cut {
-        reader.skip("an incomplete last line".to_owned());
+    if lines.skipped > 0 {
+        let name = "lines without a request".to_owned();
+        reader.recording.skipped.insert(name, lines.skipped);
     }
 
     ensure!(!reader.is_copying, "it ends before its keys are copied");

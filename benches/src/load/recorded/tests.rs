@@ -156,7 +156,7 @@ fn stored_recordings_replay_to_the_keys_that_their_server_had() {
 
     for release in releases {
         let file = File::open(release.join("whole.txt")).unwrap();
-        let recording = Arc::new(reader::read(BufReader::new(file)).unwrap());
+        let recording = Arc::new(reader::read(file).unwrap());
         let server = dovetail_server::TestServer::start().unwrap();
         let plan = Plan::full_speed(&recording, 1);
         let mut replay = Replay::prepare(&recording, server.address(), plan).unwrap();
@@ -273,7 +273,7 @@ const MONITOR: &str = r#"OK
 7.000080 [2 127.0.0.1:1] "multi"
 6.000000 [2 127.0.0.1:1] "JSON.GET" "d"
 7.020010 [2 127.0.0.1:1] "exec"
-7.020020 [2 127.0.0.1:1] "DEL" "a""#;
+7.020020 [2 127.0.0.1:1] "DEL" "a" "b"#;
 
 #[test]
 fn each_client_sends_its_commands_in_order_on_its_own_connection() {
@@ -304,8 +304,19 @@ fn each_client_sends_its_commands_in_order_on_its_own_connection() {
 #[test]
 fn skipped_commands_are_counted_by_name() {
     let skipped = reader::read(MONITOR.as_bytes()).unwrap().skipped;
-    let names = ["EXEC without MULTI", "WAIT", "an incomplete last line"];
+    let names = ["EXEC without MULTI", "WAIT", "lines without a request"];
     assert_eq!(skipped, names.map(|name| (name.to_owned(), 1)).into());
+}
+
+#[test]
+fn compressed_file_from_powershell_has_the_same_steps() {
+    let text = format!("\u{feff}Warning: Using a password\n{MONITOR}").replace('\n', "\r\n");
+    let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let packed = flate2::read::GzEncoder::new(&bytes[..], flate2::Compression::fast());
+    let [saved, clean] =
+        [reader::read(packed), reader::read(MONITOR.as_bytes())].map(Result::unwrap);
+    assert_eq!(format!("{:?}", saved.steps), format!("{:?}", clean.steps));
+    assert_eq!(saved.skipped["lines without a request"], 2);
 }
 
 #[test]

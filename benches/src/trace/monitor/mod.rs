@@ -4,32 +4,20 @@ mod decoder;
 mod fills;
 mod lines;
 
-use std::io::BufRead;
-
 use anyhow::Result;
 
 pub(crate) use self::decoder::{Decoder, Expiry, KeyState, Mention};
 pub(crate) use self::fills::{FILL_MICROS, Fills, Misses, Observed};
+pub(super) use self::lines::is_recording;
 pub(crate) use self::lines::{Line, Lines};
-use super::Trace;
 use super::builder::{Builder, Record};
+use super::{Text, Trace};
 use crate::load::recorded::RECORDER;
 
-/// Whether a file that begins with `head` is a recording of MONITOR.
-pub(super) fn is_recording(head: &[u8]) -> bool {
-    let mut lines = head.split(|&byte| byte == b'\n');
-    let first = lines
-        .find(|line| line.trim_ascii() != b"OK")
-        .unwrap_or_default();
-    // The first line can be longer than `head`, so only its beginning is parsed.
-    let origin = first.windows(3).position(|window| window == b"] \"");
-    origin.is_some_and(|end| Line::parse(&[&first[..end], b"] \"GET\""].concat()).is_some())
-}
-
 /// Reads a recording. Returns a description of how it was read.
-pub(super) fn read(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String> {
+pub(super) fn read(text: Text<'_>, all: &mut Builder) -> Result<String> {
     const MILLIS_PER_SECOND: u32 = 1000;
-    let mut lines = Lines::new(reader);
+    let mut lines = Lines::new(text);
     let mut decoder = Decoder::new();
     let mut fills = Fills::new(Misses::Inferred);
     let add = |all: &mut Builder, request: Observed| {
@@ -53,6 +41,7 @@ pub(super) fn read(reader: &mut dyn BufRead, all: &mut Builder) -> Result<String
         }
     }
     fills.finish().try_for_each(|request| add(all, request))?;
+    all.skip_lines(lines.skipped);
 
     let read_as = "MONITOR's output, with sizes estimated from the arguments (a write that follows a read is its fill)";
     Ok(match decoder.ignored {
@@ -111,7 +100,7 @@ mod tests {
             3,
             "0.000000 [0 recorder] \"RESTORE\" \"idle\" \"0\" \"x\"\n",
         );
-        let trace = Trace::parsed(|all| read(&mut text.as_bytes(), all)).unwrap();
+        let trace = Trace::parsed(|all| read(Text::open(text.as_bytes())?, all)).unwrap();
         let policy = Policy::named("exact-lru").unwrap();
         let outcome = policy
             .replay(&trace, trace.footprint(), &Settings::DEFAULT, 1)

@@ -12,7 +12,7 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::Read;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::glob::{self, CaseFold};
@@ -27,8 +27,8 @@ use crate::benchmarks::replay::WORKLOAD;
 use crate::load::recorded::{LargeKey, Mark, RECORDER, RecordedServer, TRUNCATED, Totals};
 use crate::parameters::Scenario;
 use crate::report::thousands;
-use crate::trace::Op;
 use crate::trace::monitor::{Decoder, Fills, Line, Lines, Mention, Misses, Observed};
+use crate::trace::{Op, Text};
 
 /// The default of the parameter `gets`, and the bytes that its requests may have on average. They bound the time of a replay.
 const REQUESTS: usize = 60_000;
@@ -130,6 +130,8 @@ struct Recorded {
     /// How many of the initial keys are unknown. `None` unless `record` has written the file.
     left_out: Option<u64>,
     totals: Option<Totals>,
+    /// A sentence about the lines that were skipped.
+    remark: Option<String>,
 }
 
 pub(super) fn application(scenario: &Scenario) -> Result<Application> {
@@ -138,12 +140,12 @@ pub(super) fn application(scenario: &Scenario) -> Result<Application> {
         .given("gets")
         .map_or(REQUESTS, |_| scenario.usize_of("gets"));
     let evictable = Vec::from_iter(scenario.text_of(EVICTABLE.name).split_terminator(','));
-    let read = || derive(BufReader::new(File::open(path)?), limit, &evictable);
+    let read = || derive(File::open(path)?, limit, &evictable);
     read().context(path.to_owned())
 }
 
 /// `evictable` has the patterns of the keys that may be lost. It is empty if the user has not said so.
-fn derive(reader: impl BufRead, limit: usize, evictable: &[&str]) -> Result<Application> {
+fn derive(reader: impl Read, limit: usize, evictable: &[&str]) -> Result<Application> {
     let budget = BYTES_PER_REQUEST * limit as u64;
     let mut recorded = Recorded::read(reader, limit, budget)?;
     ensure!(
@@ -249,9 +251,9 @@ fn bytes_saved_by_dump(line: &Line) -> Option<u32> {
 
 impl Recorded {
     /// Reads all keys, and the first `limit` uses of keys, or as many as have `budget` bytes.
-    fn read(reader: impl BufRead, limit: usize, budget: u64) -> Result<Self> {
+    fn read(reader: impl Read, limit: usize, budget: u64) -> Result<Self> {
         let mut recorded = Self::default();
-        let mut lines = Lines::new(reader);
+        let mut lines = Lines::new(Text::open(reader)?);
         let mut decoder = Decoder::new();
         let mut fills = Fills::new(Misses::Inferred);
         let (mut indexes, mut idle) = (HashMap::new(), BTreeMap::new());
@@ -317,6 +319,7 @@ impl Recorded {
             decoder.ignored
         );
 
+        recorded.remark = lines.remark();
         recorded.requests.extend(fills.finish());
         recorded.keys.extend(idle.into_values());
         Ok(recorded)
@@ -449,6 +452,7 @@ impl Recorded {
         if self.totals.is_none() && self.left_out.is_some() {
             text += TRUNCATED;
         }
+        text.extend(self.remark.iter().flat_map(|remark| [" ", remark]));
         text
     }
 
