@@ -142,7 +142,7 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
             let text = Text::decode(reader)?;
             ensure!(
                 !text.is_binary(),
-                "is not text, or is UTF-16 without a byte order mark: save it as UTF-8, or {}",
+                "has NUL bytes, so it is not text, or is UTF-16 without a byte order mark: save it as UTF-8, or {}",
                 format_remedy()
             );
             text::read(text, dialect, selection.text, &mut all)?

@@ -185,7 +185,7 @@ impl Rows<'_> {
         let first = first.max(self.number);
         ensure!(
             !self.record.iter().any(has_rows),
-            "line {first}: a quote is not closed"
+            "line {first}: a quote is not closed, or a value has both a line break and the separator"
         );
         ensure!(
             self.reader.get_ref().limit() > 0,
@@ -309,8 +309,11 @@ mod tests {
     #[test]
     fn quote_never_swallows_other_rows() {
         for text in ["a,1\n\"b,2\nc,3\n", "a,1\n\"b,2\n\"c,3\nd,4\n"] {
-            let error = rows(text, b',').unwrap_err();
-            assert_eq!(error.to_string(), "line 2: a quote is not closed");
+            let error = rows(text, b',').unwrap_err().to_string();
+            assert!(
+                error.starts_with("line 2: a quote is not closed"),
+                "{error}"
+            );
         }
     }
 

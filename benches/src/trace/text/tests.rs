@@ -182,7 +182,7 @@ fn unclear_form_is_refused_with_its_cause() {
             "line 1 names 2 columns, but",
         ),
         (
-            "My trace\n1 a 5\n2 b 6\n",
+            "My trace\n7 a 5\n7 b 6\n",
             "2",
             "remove it if it is a title",
         ),
