@@ -299,6 +299,25 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
     tls.ping(Some("client")).map(drop)
 }
 
+fn a_joined_file_of_authorities_admits_the_clients_of_each(setup: &Setup) -> Result<()> {
+    let tls = Encrypted::start(setup, |launch| launch)?;
+    let ours = fs::read_to_string(tls.certificates.path("ca.crt"))?;
+    let other = fs::read_to_string(Certificates::new()?.path("ca.crt"))?;
+    let path = tls.certificates.text("joined.crt");
+    let mut control = tls.server.client()?;
+    for parts in [[other.trim_end(), &ours, ""], ["\u{feff}", &ours, &other]] {
+        fs::write(&path, parts.concat())?;
+        control.expect(&format!("CONFIG SET tls-ca-cert-file {path}"), "+OK\r\n")?;
+        tls.ping(Some("client"))?;
+        let original = tls.certificates.text("ca.crt");
+        control.expect(
+            &format!("CONFIG SET tls-ca-cert-file {original}"),
+            "+OK\r\n",
+        )?;
+    }
+    Ok(())
+}
+
 fn field_of(client: &mut Client, name: &str) -> Result<String> {
     let info = client.say("INFO tls")?.text();
     let line = info
@@ -365,6 +384,7 @@ each_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     switching_pollers_under_encrypted_load_loses_nothing,
     renewed_certificates_are_used_without_a_restart,
+    a_joined_file_of_authorities_admits_the_clients_of_each,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_idle_encrypted_connection_needs_little_memory,
     keys_migrate_over_tls,

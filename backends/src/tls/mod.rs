@@ -7,10 +7,10 @@
 mod crypto;
 pub(crate) mod errors;
 
-#[cfg(feature = "tls")]
-pub use crypto::server_verifier;
 pub(crate) use crypto::{Codec, reason};
 pub use crypto::{Credentials, encrypt_to_itself};
+#[cfg(feature = "tls")]
+pub use crypto::{read_certificates, read_key, server_verifier};
 
 use dovetail_base::{Endpoint, Micros};
 use dovetail_seam::poller::SystemError;

@@ -32,6 +32,12 @@ impl Credentials {
         match self.0 {}
     }
 
+    /// Why this server would refuse its own certificate from a client.
+    #[must_use]
+    pub const fn own_refusal(&self) -> Option<&str> {
+        match self.0 {}
+    }
+
     /// Whether a certificate or key file has changed.
     #[must_use]
     pub const fn has_changed_files(&self) -> bool {

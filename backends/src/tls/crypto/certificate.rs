@@ -140,7 +140,7 @@ const fn is_text_of_bytes(tag: Tag) -> bool {
 }
 
 /// The elements of a sequence or set.
-fn elements(content: &[u8]) -> Result<Vec<AnyRef<'_>>> {
+pub(super) fn elements(content: &[u8]) -> Result<Vec<AnyRef<'_>>> {
     let mut reader = SliceReader::new(content)?;
     let mut elements = Vec::new();
     while !reader.is_finished() {

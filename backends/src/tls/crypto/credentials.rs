@@ -3,7 +3,9 @@
 //! Invariant: a set of credentials is complete and consistent. A connection keeps the set that it began with, so
 //! replacing the set disturbs no client.
 
+use super::authorities::Authorities;
 use super::certificate::{Fields, user_names};
+use super::certificate_file::{Purpose, read_certificates};
 use super::ciphers;
 use super::codec::{Codec, ServerRules};
 use super::files::Files;
@@ -16,9 +18,11 @@ use dovetail_config::{Text, Tls, TlsAuthClients, TlsClientUser};
 use dovetail_seam::host::{Certificate, TlsCertificates};
 use dovetail_seam::poller::{CertificateUsers, SystemError};
 use rustls::crypto::{CryptoProvider, GetRandomFailed, ring};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{NoServerSessionStorage, ProducesTickets, WebPkiClientVerifier};
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{
+    NoServerSessionStorage, ParsedCertificate, ProducesTickets, WebPkiClientVerifier,
+};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedProtocolVersion, TicketRotator,
@@ -38,6 +42,7 @@ pub struct Credentials {
     /// The field of a client's certificate that names its user.
     client_user: TlsClientUser,
     certificates: TlsCertificates,
+    own_refusal: Option<String>,
     files: Files,
 }
 
@@ -62,20 +67,22 @@ impl Credentials {
         let versions = ciphers::versions(&tls.tls_protocols.to_text())?;
 
         let own = own_identity(tls, &mut files)?;
-        let trust = read_trust(tls, &provider, &mut files)?;
-        if trust.is_none() && (tls.tls_replication || tls.tls_cluster) {
-            return Err(
-                "tls-replication and tls-cluster need tls-ca-cert-file or tls-ca-cert-dir, to verify the certificates \
-                 of other servers"
-                    .into(),
-            );
+        let authorities = Authorities::read(tls, &mut files)?;
+        let trust = authorities.trust(Purpose::Servers, &provider);
+        if let Err(needed) = &trust
+            && (tls.tls_replication || tls.tls_cluster)
+        {
+            return Err(format!(
+                "tls-replication and tls-cluster need {needed}, to verify the certificates of other servers"
+            ));
         }
 
         // rustls would prefer the curve P-384, which takes five times as long as the others. So a handshake
         // first tries without it, and starts over with it if the client supports no other group.
         let without_p384 = without_p384(&provider);
-        let rules = |tls: &Tls, own| {
-            let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);
+        let rules = |auth, own| {
+            let verifier = client_verifier(auth, &authorities, &provider)?;
+            let config = |provider| server_config(tls, own, &verifier, provider, &versions);
             Ok::<_, String>(ServerRules {
                 usual: config(&without_p384)?,
                 with_p384: config(&provider)?,
@@ -88,16 +95,12 @@ impl Credentials {
                     "tls-port needs a certificate: set tls-cert-file and tls-key-file".into(),
                 );
             }
-            (Some(own), _) => Some(rules(tls, own)?),
+            (Some(own), _) => Some(rules(tls.tls_auth_clients, own)?),
         };
 
         // Other nodes of the cluster must always show a certificate, whatever `tls-auth-clients` says.
-        let with_certificate = Tls {
-            tls_auth_clients: TlsAuthClients::Yes,
-            ..tls.clone()
-        };
         let for_nodes = match &own {
-            Some(own) if tls.tls_cluster => Some(rules(&with_certificate, own)?),
+            Some(own) if tls.tls_cluster => Some(rules(TlsAuthClients::Yes, own)?),
             _ => None,
         };
 
@@ -105,14 +108,21 @@ impl Credentials {
         let certificates = TlsCertificates {
             server: own.as_ref().and_then(for_info),
             client: outgoing.as_ref().and_then(for_info),
-            authority: trust.as_ref().and_then(Trust::first_to_expire),
+            authority: authorities.first_to_expire(),
+        };
+
+        let identity = outgoing.or_else(|| own.clone());
+        let verifies_clients = server.is_some() && tls.tls_auth_clients != TlsAuthClients::No;
+        let own_refusal = match &identity {
+            Some(identity) if verifies_clients || tls.tls_cluster => {
+                let verifier = client_verifier(TlsAuthClients::Yes, &authorities, &provider)?;
+                refusal_as_client(tls, identity, &*verifier)
+            }
+            _ => None,
         };
         let client = match trust {
-            Some(trust) => {
-                let identity = outgoing.or(own);
-                Some(client_config(tls, identity, trust, &provider, &versions)?)
-            }
-            None => None,
+            Ok(trust) => Some(client_config(tls, identity, trust, &provider, &versions)?),
+            Err(_) => None,
         };
 
         Ok(Self {
@@ -121,6 +131,7 @@ impl Credentials {
             client,
             client_user: tls.tls_auth_clients_user,
             certificates,
+            own_refusal,
             files,
         })
     }
@@ -169,6 +180,13 @@ impl Credentials {
     #[must_use]
     pub const fn certificates(&self) -> &TlsCertificates {
         &self.certificates
+    }
+
+    /// Why this server would refuse its own certificate from a client, such as a replica with the same files. `None` if it
+    /// would accept it, or asks for no certificates.
+    #[must_use]
+    pub fn own_refusal(&self) -> Option<&str> {
+        self.own_refusal.as_deref()
     }
 
     /// Whether a certificate or key file has changed on disk since it was read, so that a reload is needed.
@@ -278,7 +296,7 @@ fn read_identity(
     let pem = files
         .read(certificate)
         .map_err(|why| bad_certificate(&why))?;
-    let chain = read_certificates(&pem).map_err(bad_certificate)?;
+    let chain = read_certificates(&pem).map_err(|why| bad_certificate(&why))?;
     let fields = chain.first().and_then(|own| Fields::read(own));
     let fields = fields.ok_or_else(|| bad_certificate("the certificate is damaged"))?;
 
@@ -299,63 +317,50 @@ bad_key(why)
     Ok(Some(Arc::new(CertifiedKey::new(chain, signer))))
 }
 
-fn read_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, &'static str> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|_| "it is damaged")?;
-    if all.is_empty() {
-        return Err("it has no certificate in the format PEM");
-    }
-    Ok(all)
-}
-
-/// The certificates in `tls-ca-cert-file` and `tls-ca-cert-dir`. `None` if neither is set.
-fn read_trust(
+/// Why `verifier` refuses a client that shows `identity`, which is what this server shows to others.
+fn refusal_as_client(
     tls: &Tls,
-    provider: &CryptoProvider,
-    files: &mut Files,
-) -> Result<Option<Trust>, String> {
-    let file = &tls.tls_ca_cert_file;
-    let folder = &tls.tls_ca_cert_dir;
-    let mut certificates = Vec::new();
-    if !file.is_empty() {
-        let refuse = |why: &str| format!("tls-ca-cert-file {file}: {why}");
-        let pem = files.read(file).map_err(|why| refuse(&why))?;
-        certificates.extend(read_certificates(&pem).map_err(refuse)?);
-    }
+    identity: &Identity,
+    verifier: &dyn ClientCertVerifier,
+) -> Option<String> {
+    let (certificate, intermediates) = identity.cert.split_first()?;
+    // A certificate that is trusted itself passes the verifier, but the handshake must still be able to parse it.
+    let error = ParsedCertificate::try_from(certificate)
+        .and_then(|_| verifier.verify_client_cert(certificate, intermediates, UnixTime::now()))
+        .err()?;
 
-    if !folder.is_empty() {
-        let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
-        let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
-        // Skip files without certificates: the directory may also contain keys and revocation lists.
-        let lists = all.iter().filter_map(|pem| read_certificates(pem).ok());
-        certificates.extend(lists.flatten());
-        if certificates.is_empty() {
-            return Err(refuse("no file there has a certificate in the format PEM"));
-        }
-    }
-
-    if certificates.is_empty() {
-        return Ok(None);
-    }
-    let Some(trust) = Trust::of(certificates, provider.signature_verification_algorithms) else {
-        let directive = if file.is_empty() {
-            "tls-ca-cert-dir"
-        } else {
-            "tls-ca-cert-file"
-        };
-        return Err(format!("{directive}: the certificate is damaged"));
+    let file = if tls.tls_client_cert_file.is_empty() {
+        format!("tls-cert-file {}", tls.tls_cert_file)
+    } else {
+        format!("tls-client-cert-file {}", tls.tls_client_cert_file)
     };
-    Ok(Some(trust))
+    Some(format!("{file}: {}", reason(&error)))
 }
 
-impl Trust {
-    /// The certificate that expires first.
-    fn first_to_expire(&self) -> Option<Certificate> {
-        let facts = self.certificates.iter();
-        let facts = facts.filter_map(|certificate| Fields::read(certificate));
-        let first = facts.min_by_key(|facts| facts.valid_until)?;
-        Some(first.for_info())
+/// What verifies the certificates of clients. `auth` says whether they need one.
+fn client_verifier(
+    auth: TlsAuthClients,
+    authorities: &Authorities,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    if auth == TlsAuthClients::No {
+        return Ok(WebPkiClientVerifier::no_client_auth());
     }
+    let trust = authorities.trust(Purpose::Clients, provider).map_err(|needed| {
+        format!(
+            "tls-auth-clients asks clients for a certificate, which this server could not verify: set {needed}, or \
+             tls-auth-clients no"
+        )
+    })?;
+
+    let roots = Arc::clone(&trust.roots);
+    let issued = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
+    let issued = match auth {
+        TlsAuthClients::Optional => issued.allow_unauthenticated(),
+        _ => issued,
+    };
+    let issued = issued.build().map_err(|error| error.to_string())?;
+    Ok(Arc::new(ClientVerifier { trust, issued }))
 }
 
 /// The rustls configuration for incoming connections: the server's certificate, the verification of
@@ -363,34 +368,14 @@ impl Trust {
 fn server_config(
     tls: &Tls,
     own: &Identity,
-    trust: Option<&Trust>,
+    verifier: &Arc<dyn ClientCertVerifier>,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<Arc<ServerConfig>, String> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
-        .map_err(|_| NO_CIPHER_LEFT)?;
-    let builder = match (tls.tls_auth_clients, trust) {
-        (TlsAuthClients::No, _) => builder.with_no_client_auth(),
-        (_, None) => {
-            return Err(
-                "tls-auth-clients asks clients for a certificate, which this server could not verify: set \
-                 tls-ca-cert-file or tls-ca-cert-dir, or tls-auth-clients no"
-                    .into(),
-            );
-        }
-        (auth, Some(trust)) => {
-            let roots = Arc::clone(&trust.roots);
-            let issued = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
-            let issued = match auth {
-                TlsAuthClients::Optional => issued.allow_unauthenticated(),
-                _ => issued,
-            };
-            let issued = issued.build().map_err(|error| error.to_string())?;
-            let trust = trust.clone();
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, issued }))
-        }
-    };
+        .map_err(|_| NO_CIPHER_LEFT)?
+        .with_client_cert_verifier(Arc::clone(verifier));
 
     let own = SingleCertAndKey::from(Arc::clone(own));
     let mut config = builder.with_cert_resolver(Arc::new(own));

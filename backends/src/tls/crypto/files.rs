@@ -25,11 +25,11 @@ impl Files {
             .map_err(|error| reason(&error))
     }
 
-    /// Reads all files in a directory, but not those in its subdirectories.
+    /// Reads all files in a directory, but not those in its subdirectories. Returns the path and the content of each.
     ///
     /// # Errors
     /// When reading fails. The text says why.
-    pub(super) fn read_folder(&mut self, name: &Text) -> Result<Vec<Vec<u8>>, String> {
+    pub(super) fn read_folder(&mut self, name: &Text) -> Result<Vec<(PathBuf, Vec<u8>)>, String> {
         let folder = Path::new(OsStr::from_bytes(name.as_bytes()));
         let mut paths = Vec::new();
         self.remember(folder);
@@ -38,9 +38,11 @@ impl Files {
         }
         paths.retain(|path| path.is_file());
         paths.sort();
-        let texts = paths.iter().map(|path| self.read_path(path));
-        let texts: io::Result<_> = texts.collect();
-        texts.map_err(|error| reason(&error))
+        let read = |path: PathBuf| match self.read_path(&path) {
+            Ok(text) => Ok((path, text)),
+            Err(error) => Err(format!("{}: {}", path.display(), reason(&error))),
+        };
+        paths.into_iter().map(read).collect()
     }
 
     fn read_path(&mut self, path: &Path) -> io::Result<Vec<u8>> {

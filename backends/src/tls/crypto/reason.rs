@@ -8,7 +8,8 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerInco
 pub(crate) fn reason(error: &Error) -> SystemError {
     SystemError::described(match error {
         Error::NoCertificatesPresented => {
-            "the peer has sent no certificate, which tls-auth-clients requires"
+            "the peer has sent no certificate, which tls-auth-clients requires. A client also withholds a certificate \
+             whose key is not supported, such as one on the curve P-521"
         }
         Error::InvalidCertificate(why) => certificate_reason(why),
         Error::AlertReceived(alert) => alert_reason(*alert),
@@ -44,6 +45,14 @@ fn certificate_reason(why: &CertificateError) -> &'static str {
              client, serverAuth for a server"
         }
         CertificateError::BadSignature => "the certificate of the peer has a wrong signature",
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "the certificate of the peer or its authority uses an algorithm that is not supported, such as SHA-1 or the \
+             curve P-521: use SHA-256 or SHA-384, with RSA, P-256 or P-384"
+        }
+        _ if format!("{why:?}").contains("CaUsedAsEndEntity") => {
+            "the certificate of the peer is marked as an authority (CA:TRUE): create it with basicConstraints=CA:FALSE"
+        }
         _ if format!("{why:?}").contains("UnsupportedCertVersion") => {
             "the certificate of the peer has the old format X.509 version 1: create it with extensions, such as \
              subjectAltName"

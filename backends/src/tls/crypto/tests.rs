@@ -13,6 +13,8 @@ use rustls::{ClientConfig, ClientConnection, Error, HandshakeKind, NamedGroup, R
 use std::path::PathBuf;
 use std::sync::Arc;
 
+mod pem_files;
+
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/crypto/tests/files/");
 
 /// When the certificate in `rsa.crt` expires.
