@@ -64,6 +64,8 @@ pub enum LineError {
     Rules(String, UserError),
     /// An earlier line has defined the user with this name.
     Duplicate(String),
+    /// It is wrong, and has a character that nobody sees. The text names it.
+    Invisible(String),
 }
 
 impl fmt::Display for LineError {
@@ -74,6 +76,7 @@ impl fmt::Display for LineError {
             }
             Self::Rules(name, error) => write!(out, "user '{name}', {error}"),
             Self::Duplicate(name) => write!(out, "Duplicate user '{name}' found"),
+            Self::Invisible(advice) => out.write_str(advice),
         }
     }
 }

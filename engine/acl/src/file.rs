@@ -3,7 +3,7 @@
 use super::catalog::Catalog;
 use super::selector::is_space_or_nul;
 use super::{AclError, LineError, User, Users, parse_user};
-use dovetail_config::{PubsubDefault, text};
+use dovetail_config::{PubsubDefault, invisible, text};
 use std::rc::Rc;
 
 /// Reads the users of an ACL file. `path` is only for errors, and `channels` is the value of
@@ -20,13 +20,14 @@ pub(super) fn read(
     let mut users = Users::new();
     let mut wrong_lines = Vec::new();
 
-    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+    for (number, line) in text::lines(text) {
         let argv = line.split(|byte| is_space_or_nul(*byte));
         let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
         if matches!(&argv[..], [] | [[b'#', ..], ..]) {
             continue;
         }
         if let Err(why) = add_user(&mut users, &argv, catalog, channels) {
+            let why = invisible::advice(line).map_or(why, LineError::Invisible);
             wrong_lines.push((number, why));
         }
     }

@@ -1,7 +1,7 @@
 //! Tests of rules, users and files, with a few commands.
 
 use super::*;
-use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_base::{DbIndex, Micros, Now, Rng};
 use dovetail_config::{Config, Text};
 
 const READ: Categories = Categories::READ;
@@ -362,6 +362,48 @@ fn all_wrong_lines_of_a_file_are_named_without_passwords() {
          WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
     );
     assert!(acl.find(b"u").is_some() && acl.find(b"c").is_none());
+}
+
+#[test]
+fn the_form_of_a_file_never_changes_its_users() {
+    let users_of = |text: &str| -> Vec<Vec<u8>> {
+        let mut acl = acl();
+        acl.load(text.as_bytes(), "f", &Security::default())
+            .unwrap();
+        acl.users().map(|user| user.line()).collect()
+    };
+    let lines = ["user a on >secret ~a* +get", "# mine", "user b off"];
+    let clean = users_of(&lines.join("\n"));
+    assert_eq!(clean.len(), 3);
+
+    let mut rng = Rng::new(1);
+    let mut pick = |choices: [&'static str; 3]| choices[usize::try_from(rng.below(3)).unwrap()];
+    for _ in 0..100 {
+        let mut text = String::new();
+        for line in lines {
+            text += pick(["", "\u{feff}", "  "]);
+            text += &line.replace(' ', pick([" ", "  ", "\t"]));
+            text += pick(["\n", "\r\n", " \n\n"]);
+        }
+        assert_eq!(users_of(&text), clean, "{text:?}");
+    }
+}
+
+#[test]
+fn a_wrong_line_names_the_character_that_nobody_sees() {
+    let utf16 = "\u{feff}user a on >secret".encode_utf16();
+    for (text, cause) in [
+        (utf16.flat_map(u16::to_le_bytes).collect(), "UTF-16"),
+        (Vec::from("user a on\u{a0}>secret"), "a no-break space"),
+    ] {
+        let error = acl().load(&text, "f", &Security::default()).unwrap_err();
+        let error = error.to_string();
+        assert!(
+            error.starts_with("f:1: ") && error.contains(cause),
+            "{error}"
+        );
+        assert!(!error.contains("secret"), "{error}");
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod eviction;
 mod facility;
 mod get_set;
 mod history;
+pub mod invisible;
 mod lists;
 mod load;
 mod members;

@@ -5,7 +5,7 @@ use super::error::ConfigError;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
 use super::suggest::suggestion_for;
-use super::{Config, Declarations, find, text};
+use super::{Config, Declarations, find, invisible, text};
 use crate::error::BusPortError;
 use dovetail_base::glob;
 use std::fmt;
@@ -118,7 +118,7 @@ impl fmt::Display for LoadError {
             } => {
                 writeln!(f, "{FATAL_HEADLINE}")?;
                 writeln!(f, "Reading the configuration file, at line {number}")?;
-                writeln!(f, ">>> '{}'", redacted(line, reason))?;
+                writeln!(f, ">>> '{}'", text::on_one_line(&redacted(line, reason)))?;
                 writeln!(f, "{reason}")?;
                 match advice(line, reason) {
                     Some(advice) => writeln!(f, "{advice}"),
@@ -158,7 +158,8 @@ impl LoadError {
                 line,
                 reason,
             } => {
-                let text = format!("line {number}, '{}': {reason}", redacted(line, reason));
+                let shown = redacted(line, reason);
+                let text = format!("line {number}, '{}': {reason}", text::on_one_line(&shown));
                 match advice(line, reason) {
                     Some(advice) => format!("{text}. {advice}"),
                     None => text,
@@ -207,6 +208,10 @@ fn redacted(line: &[u8], reason: &ConfigError) -> String {
 
 /// Advice for the operator about a refused line; `None` if the reason is advice enough.
 fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
+    if let Some(advice) = invisible::advice(line) {
+        return Some(format!("{advice}."));
+    }
+
     let mut argv = line.split(u8::is_ascii_whitespace);
     let arg = argv.next()?;
     let Some((name, row)) = find(arg) else {
@@ -428,6 +433,10 @@ impl Loader<'_> {
         } else {
             Source::FirstLine
         };
+        // As in Redis, a `save` without a value adds nothing to the lines above it. Only `save ""` clears them.
+        if row.name == "save" && values.is_empty() && origin == Source::LaterLine {
+            return Ok(());
+        }
         row.set(self.config, own_spelling(row, &values), origin)
             .map_err(refuse)?;
 

@@ -1,6 +1,7 @@
 //! The syntax of configuration files: lines, arguments and quoting; and command-line options as such lines.
 
 use super::error::ConfigError;
+use super::invisible::BYTE_ORDER_MARK;
 use dovetail_resp::split_args;
 use std::borrow::Cow;
 
@@ -90,7 +91,7 @@ pub fn first_words(line: &str, count: usize) -> String {
     shown.join(" ")
 }
 
-/// The lines of a file, numbered from 1, without surrounding white space.
+/// The lines of a file, numbered from 1, each as [`trim`] returns it.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     (1..).zip(text.split(|byte| *byte == b'\n').map(trim))
 }
@@ -109,7 +110,10 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ConfigError> {
     split_args::split(line).map_err(|_| ConfigError::UnbalancedQuotes)
 }
 
-fn trim(mut line: &[u8]) -> &[u8] {
+/// `line` without surrounding white space and without a byte order mark. In files that were joined, any line may begin with one.
+#[must_use]
+pub fn trim(line: &[u8]) -> &[u8] {
+    let mut line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
     while let [b' ' | b'\t' | b'\r', rest @ ..] | [rest @ .., b' ' | b'\t' | b'\r'] = line {
         line = rest;
     }

@@ -231,6 +231,8 @@ fn the_first_save_line_replaces_the_default_and_later_ones_add_to_it() {
         ("save 1 2\nsave \"\"\nsave 3 4", "3 4"),
         ("save \"1 2 3 4\"", "1 2 3 4"),
         ("save", ""),
+        ("save 1 2\nsave", "1 2"),
+        ("save 1 2\nsave\nsave 3 4", "1 2 3 4"),
     ] {
         assert_eq!(loaded(text, "save"), points, "{text}");
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 mod eviction;
 mod files;
+mod forms;
 mod rewriting;
 mod values;
 
