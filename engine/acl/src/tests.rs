@@ -1,7 +1,8 @@
 //! Tests of rules, users and files, with a few commands.
 
 use super::*;
-use dovetail_base::{DbIndex, Micros, Now, Rng};
+use dovetail_base::rng::Rng;
+use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_config::{Config, Text};
 
 const READ: Categories = Categories::READ;

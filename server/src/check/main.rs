@@ -16,6 +16,7 @@
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
 //! | `text_report`, `json_report` | print the results |
+//! | `terminal` | prints text without its control characters |
 //! | `repair` | truncates damaged AOFs, after asking |
 //! | `preview` | shows the commands that a truncation removes |
 //!
@@ -40,6 +41,7 @@ mod restore;
 mod salvage;
 mod snapshot;
 mod source;
+mod terminal;
 mod text_report;
 mod trial;
 mod unusable;
@@ -55,6 +57,7 @@ use report::{Checked, Status};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use terminal::{Escaped, print, warn};
 
 /// The exit code of a conversion that would lose data.
 const LOSS_CODE: u8 = 3;
@@ -95,23 +98,17 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         Ok(report) => {
             if is_device_or_pipe(output) {
                 // The pipe may be standard output, where the report would become part of the snapshot.
-                let _ignored = io::stderr().write_all(report.as_bytes());
+                warn(report.trim_end());
             } else {
                 print(&report);
             }
             Some(Status::Whole)
         }
         Err(error) => {
-            // Nothing can be done if standard error is closed.
-            let _ignored = writeln!(io::stderr(), "Nothing was converted: {}", error.why);
+            warn(&format!("Nothing was converted: {}", error.why));
             error.status
         }
     }
-}
-
-/// Prints to standard output. Errors are ignored: a closed pipe (`| head`) must not change the exit code.
-fn print(text: &str) {
-    io::stdout().write_all(text.as_bytes()).ok();
 }
 
 fn run(args: &Arguments) -> Status {
@@ -125,7 +122,8 @@ fn run(args: &Arguments) -> Status {
         }
     }
     if args.json {
-        print(&format!("{}\n", json_report::document(&entries, status)));
+        // JSON has escapes of its own. A closed pipe must not change the exit code.
+        writeln!(io::stdout(), "{}", json_report::document(&entries, status)).ok();
     }
     status
 }
@@ -165,9 +163,9 @@ fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
 /// The stream for questions.
 fn talk(args: &Arguments) -> Box<dyn Write> {
     if args.json {
-        Box::new(io::stderr())
+        Box::new(Escaped(io::stderr()))
     } else {
-        Box::new(io::stdout())
+        Box::new(Escaped(io::stdout()))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::preallocated::{self, Preallocated};
 use super::report::Unreadable;
+use dovetail_config::text::on_one_line;
 use dovetail_dataset::rdb::Source;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _, Write as _};
@@ -134,7 +135,7 @@ impl ProgressMeter {
     pub(crate) fn new(path: &Path, len: u64) -> Self {
         let is_shown = len >= SHOWN_FROM_BYTES && io::stderr().is_terminal();
         Self {
-            name: path.display().to_string(),
+            name: on_one_line(&path.to_string_lossy()).into_owned(),
             len,
             done: 0,
             next: if is_shown { SHOWN_EACH_BYTES } else { u64::MAX },

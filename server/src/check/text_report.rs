@@ -6,14 +6,13 @@ use super::log::Log;
 use super::report::{Checked, Damage, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
 use dovetail_aof::AofError;
-use dovetail_backends::sys::clock::local_time;
 use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 
-/// The last second of the year 9999; later times are not shown as a date.
-const LAST_SECOND: i64 = 253_402_300_799;
 /// The maximum number of bytes that are shown of a key or argument.
 const WORD_BYTES: usize = 48;
 /// The maximum number of commands that are listed by name.
@@ -456,12 +455,13 @@ pub(crate) fn seconds_of(text: &[u8]) -> Option<i64> {
 
 /// Unix seconds as a local date and time.
 pub(crate) fn date_text(unix_secs: i64) -> String {
-    let secs = u64::try_from(unix_secs).ok();
-    let Some(secs) = secs.filter(|_| unix_secs <= LAST_SECOND) else {
-        return "no date".to_owned();
-    };
-    let local = local_time(secs);
-    format!("{} {} {}", local.date(), local.time_of_day(), local.zone())
+    match Timestamp::from_second(unix_secs) {
+        Ok(time) if unix_secs >= 0 => {
+            let local = time.to_zoned_datetime(TimeZone::system());
+            local.strftime("%F %T %:z").to_string()
+        }
+        _ => "no date".to_owned(),
+    }
 }
 
 struct Table {
@@ -536,7 +536,8 @@ mod tests {
         assert_eq!(date_text(i64::MAX), "no date");
         assert_eq!(date_text(-1), "no date");
         assert!(date_text(1_795_406_497).starts_with("2026-11-2"));
-        assert!(date_text(LAST_SECOND + 1) == "no date");
+        let year_10000 = 253_402_300_800;
+        assert_eq!(date_text(year_10000), "no date");
     }
 
     #[test]

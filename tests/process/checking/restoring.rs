@@ -7,14 +7,14 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_aof::history::{Base, Role, Segment, Timeline};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{ChecksumWriter, FileChecksum, write};
 use dovetail_tests::Server;
 use dovetail_tests::durable::{aof_folder, records, setup, start_in_dir};
 use dovetail_tests::process::TempDir;
-use dovetail_tests::programs::run_any;
+use dovetail_tests::programs::{run, run_any};
 use dovetail_tests::setup::checker;
 
 /// A history whose times are in the first minute of 1970.
@@ -287,6 +287,38 @@ fn the_timestamps_of_a_clock_that_was_ahead_do_not_end_a_restore() -> Result<()>
     history.expect_refusal("--to 16", "several timelines")?;
     history.expect_refusal("--to latest", "several timelines")?;
     history.expect_count(&format!("--to 16 --timeline {}", history.timeline), 104)
+}
+
+#[test]
+fn the_printed_commands_keep_a_name_in_one_word() -> Result<()> {
+    let (history, _) = History::counting()?;
+    let dir = TempDir::new()?;
+    let target = dir.path().join("Ann's $HOME; (old)");
+    let (said, _) = history.run("--to 12", Some(target.clone()))?;
+
+    for (program, path) in [
+        ("dovetail-server --dir", target.clone()),
+        ("redis-cli -s", target.join("socket")),
+    ] {
+        let line = said.lines().find_map(|it| it.trim().strip_prefix(program));
+        let script = format!("set -- {}; printf %s \"$1\"", line.context(said.clone())?);
+        let word = run(Command::new("/bin/sh").args(["-c", &script]), b"")?;
+        ensure!(path == *word, "{said}");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_escape_code_in_a_name_does_not_reach_the_terminal() -> Result<()> {
+    let (history, _) = History::counting()?;
+    let dir = TempDir::new()?;
+    // The second run fails, because the target exists.
+    for should_succeed in [true, false] {
+        let (said, is_restored) = history.run("--to 12", Some(dir.path().join("\x1b[31mred")))?;
+        ensure!(is_restored == should_succeed, "{said}");
+        ensure!(said.contains("[31mred") && !said.contains('\x1b'), "{said}");
+    }
+    Ok(())
 }
 
 #[test]

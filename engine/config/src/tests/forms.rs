@@ -2,7 +2,7 @@
 
 use super::files::{TestSource, load};
 use super::*;
-use dovetail_base::Rng;
+use dovetail_base::rng::Rng;
 
 const LINES: [&[&str]; 5] = [
     &["timeout", "300"],

@@ -139,7 +139,10 @@ pub fn drop_damaged_command(path: &Path) -> String {
 /// A path as one word of a command that an operator can paste.
 #[must_use]
 pub fn shell_word(path: &Path) -> String {
-    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
+    let path = path.to_string_lossy();
+    // Only a zero byte could make this fail.
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(&path);
+    quoted.unwrap_or_default().into_owned()
 }
 
 impl std::error::Error for PersistError {

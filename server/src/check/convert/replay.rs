@@ -12,6 +12,7 @@ use crate::folder::read_manifest;
 use crate::preallocated;
 use crate::report::Unreadable;
 use crate::source::SourceFile;
+use crate::terminal::warn;
 use dovetail_aof::Manifest;
 use dovetail_backends::persistence::{expect_trimmable, files_in_manifest};
 use dovetail_backends::sys::clock;
@@ -31,7 +32,6 @@ use dovetail_seam::persistence::{
 };
 use dovetail_server::Backends;
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 /// A path that never exists, by convention.
@@ -145,8 +145,7 @@ impl LogHost for ReplayHost {
         let is_left_out =
             [LOAD_CARRIED, LISTPACK_FORM, CONDITION_BEGAN, QUORUM_PROBLEM].contains(&event);
         if event.level == LogLevel::Warning && !is_left_out {
-            // Nothing can be done if standard error is closed.
-            let _ignored = writeln!(io::stderr(), "{line}");
+            warn(line);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::history::{Chain, History, Source};
 use super::read::{DamagedFile, Flush, FlushFinder, Input};
-use crate::print;
 use crate::report::Status;
+use crate::terminal::print;
 use crate::text_report::date_text;
 use anyhow::{Result, bail};
 use dovetail_aof::history::{Role, Timeline};

@@ -23,15 +23,15 @@ mod output;
 mod read;
 mod time;
 
-use super::print;
 use super::report::Status;
+use super::terminal::{print, warn};
 use super::text_report::date_text;
 use anyhow::Result;
 use dovetail_aof::history::Role;
+use dovetail_seam::persistence::shell_word;
 use dovetail_server::command_line::check::Arguments;
 use history::{Goal, History, Plan, Source};
 use read::{DamagedFile, Flush};
-use std::io::{self, Write as _};
 use std::path::Path;
 
 /// Lists or restores, as the command line says.
@@ -78,11 +78,11 @@ fn restore(folder: &Path, target: &Path, args: &Arguments) -> Result<Status> {
 }
 
 fn report(plan: &Plan<'_>, goal: &Goal, flush: Option<Flush>, target: &Path) {
-    let target = target.display();
     let time = date_text(goal.second);
     let timeline = plan.chain.base.timeline;
     print(&format!(
-        "Restored {time} of timeline {timeline} into {target}.\n"
+        "Restored {time} of timeline {timeline} into {}.\n",
+        target.display()
     ));
     match plan.source {
         Source::Log(Role::Primary) => {}
@@ -106,15 +106,12 @@ fn report(plan: &Plan<'_>, goal: &Goal, flush: Option<Flush>, target: &Path) {
     } else {
         ""
     };
+    let socket = shell_word(&target.join("socket"));
+    let target = shell_word(target);
     print(&format!(
         "To look at the data, run:\n  \
          dovetail-server --dir {target} --port 0 --unixsocket socket --appendonly yes{tiering} --save '' --import-mode yes\n  \
-         redis-cli -s {target}/socket\n\
+         redis-cli -s {socket}\n\
          Without import-mode, a server deletes the keys whose TTL has passed since then.\n"
     ));
-}
-
-fn warn(text: &str) {
-    // Nothing can be done if standard error is closed.
-    let _ignored = writeln!(io::stderr(), "{text}");
 }
