@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Result, ensure};
 use dovetail_backends::IS_UNOPTIMIZED;
 use dovetail_backends::sys::process::{system_name, total_memory_bytes};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 const LINUX: &str = "Linux";
@@ -115,28 +116,8 @@ impl Machine {
 
     /// The day of the measurement in UTC, such as 2026-12-21.
     pub(crate) fn date(&self) -> String {
-        let is_leap = |year: u64| {
-            year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-        };
-
-        let mut year = 1970;
-        let mut day = self.unix_secs / 86_400;
-        while day >= 365 + u64::from(is_leap(year)) {
-            day -= 365 + u64::from(is_leap(year));
-            year += 1;
-        }
-
-        let february = 28 + u64::from(is_leap(year));
-        let mut month = 1;
-        for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-            if day < length {
-                break;
-            }
-            day -= length;
-            month += 1;
-        }
-
-        format!("{year}-{month:02}-{:02}", day + 1)
+        let time = Timestamp::from_second(self.unix_secs.cast_signed());
+        time.unwrap_or_default().strftime("%F").to_string()
     }
 }
 

@@ -1,17 +1,16 @@
 //! Servers that run elsewhere: their URLs on the command line, and the way to them.
 
-use std::fmt;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, fs};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_backends::tls::server_verifier;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use dovetail_backends::tls::{read_certificates, read_key, server_verifier};
 use dovetail_testkit::certificates::cryptography;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::cluster::SlotMap;
 use super::lease::TAKEOVER;
@@ -159,18 +158,67 @@ impl Remote {
 
     /// Parses a URL. No error message repeats a part of the text, which may be a password.
     pub(super) fn parse(url: &str) -> Result<Self> {
-        let wrong = |what: &str| format!("the URL has no valid {what}; its form is {FORM}");
-        let Some((scheme @ ("redis" | "rediss"), rest)) = url.split_once("://") else {
-            bail!(wrong("scheme"));
+        let url = url.trim();
+
+        // A password may have a `?`, and a query may have a `@`. A wrong guess would send the password to another host.
+        if let Some((start, rest)) = url.split_once('?')
+            && let Some((before_at, _)) = rest.rsplit_once('@')
+        {
+            ensure!(
+                !before_at.contains('=') || Self::parse_without_query(start).is_err(),
+                "the URL is ambiguous: write ? in a password as %3F, and @ in a query as %40"
+            );
+        }
+
+        let host_start = url.rfind('@').unwrap_or(0);
+        let query_start = url[host_start..].find('?');
+        let (start, query) = url.split_at(query_start.map_or(url.len(), |at| host_start + at));
+        let mut remote = Self::parse_without_query(start)?;
+        remote.apply_query(query.trim_start_matches('?'))?;
+        Ok(remote)
+    }
+
+    /// Applies the parameters that choose the login or the database. The others tune the client library of an application.
+    fn apply_query(&mut self, query: &str) -> Result<()> {
+        let twice = |what: &str| format!("the URL's query names another {what} than its start");
+        for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
+            let login = &mut self.login;
+            match name.to_ascii_lowercase().as_str() {
+                "db" | "database" => {
+                    let database = value.parse().ok().with_context(|| wrong("database"))?;
+                    ensure!([0, database].contains(&login.database), twice("database"));
+                    login.database = database;
+                }
+                "user" | "username" => {
+                    let user = decoded(value)?;
+                    ensure!(login.user.is_none() || login.user == user, twice("user"));
+                    login.user = user;
+                }
+                "password" => {
+                    let password = decoded(value)?;
+                    let is_same = login.password.is_none() || login.password == password;
+                    ensure!(is_same, twice("password"));
+                    login.password = password;
+                }
+                "ssl" | "tls" => ensure!(
+                    self.is_tls || ["false", "0", "no"].contains(&&*value.to_ascii_lowercase()),
+                    "the URL's query asks for TLS: begin the URL with rediss://"
+                ),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn parse_without_query(url: &str) -> Result<Self> {
+        let (is_tls, rest) = match url.split_once("://") {
+            Some(("redis" | "valkey", rest)) => (false, rest),
+            Some(("rediss" | "valkeys", rest)) => (true, rest),
+            _ => bail!(wrong("scheme")),
         };
 
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-        let decoded = |part: &str| {
-            let text = percent_decode_str(part).decode_utf8().ok();
-            let text = text.with_context(|| wrong("user or password"))?;
-            anyhow::Ok((!text.is_empty()).then(|| text.into_owned()))
-        };
 
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
         let database = match database {
@@ -189,7 +237,7 @@ impl Remote {
         Ok(Self {
             host: host.to_owned(),
             port,
-            is_tls: scheme == "rediss",
+            is_tls,
             login: Login {
                 user: decoded(user)?,
                 password: decoded(password)?,
@@ -246,6 +294,17 @@ impl Remote {
     }
 }
 
+fn wrong(what: &str) -> String {
+    format!("the URL has no valid {what}; its form is {FORM}")
+}
+
+/// A user or a password without its percent escapes; `None` if it is empty.
+fn decoded(part: &str) -> Result<Option<String>> {
+    let text = percent_decode_str(part).decode_utf8().ok();
+    let text = text.with_context(|| wrong("user or password"))?;
+    Ok((!text.is_empty()).then(|| text.into_owned()))
+}
+
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_tls { "rediss://" } else { "redis://" })?;
@@ -273,14 +332,14 @@ fn system_certificates() -> Vec<CertificateDer<'static>> {
 /// The CA certificates that come with macOS, without those that were added to the keychain.
 #[cfg(target_os = "macos")]
 fn system_certificates() -> Vec<CertificateDer<'static>> {
-    certificates_in(Path::new("/etc/ssl/cert.pem")).unwrap_or_default()
+    read_pem(Path::new("/etc/ssl/cert.pem"), read_certificates).unwrap_or_default()
 }
 
 impl TlsFiles {
     /// The TLS configuration: the given CA or those of the system, and any client certificate.
     fn config(&self) -> Result<Arc<ClientConfig>> {
         let trusted = match &self.cacert {
-            Some(path) => certificates_in(path)?,
+            Some(path) => read_pem(path, read_certificates)?,
             None => system_certificates(),
         };
         let provider = cryptography();
@@ -295,20 +354,17 @@ impl TlsFiles {
         let Some((cert, key)) = self.cert.as_ref().zip(self.key.as_ref()) else {
             return Ok(Arc::new(builder.with_no_client_auth()));
         };
-        let key = PrivateKeyDer::from_pem_file(key).with_context(|| reading(key))?;
-        Ok(Arc::new(
-            builder.with_client_auth_cert(certificates_in(cert)?, key)?,
-        ))
+        let chain = read_pem(cert, read_certificates)?;
+        let key = read_pem(key, |file| read_key(file, b""))?;
+        Ok(Arc::new(builder.with_client_auth_cert(chain, key)?))
     }
 }
 
-fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    all.with_context(|| reading(path))
-}
-
-fn reading(path: &Path) -> String {
-    format!("reading {}", path.display())
+/// Reads a file with one of the server's readers.
+fn read_pem<T>(path: &Path, read: fn(&[u8]) -> Result<T, String>) -> Result<T> {
+    let shown = path.display();
+    let file = fs::read(path).with_context(|| format!("reading {shown}"))?;
+    read(&file).map_err(|why| anyhow!("reading {shown}: {why}"))
 }
 
 #[cfg(test)]
@@ -326,10 +382,35 @@ mod tests {
                 Some("a@b:/c"),
             ),
             ("redis://u@[::1]", "redis://u@[::1]:6379", None),
+            (" valkey://h\r\n", "redis://h:6379", None),
+            ("valkeys://h/2?ssl=true", "rediss://h:6379/2", None),
+            ("redis://h?health_check_interval=30", "redis://h:6379", None),
+            ("redis://:a?b=c@h/1?db=1", "redis://h:6379/1", Some("a?b=c")),
+            (
+                "redis://h/?db=3&username=u&password=p%40",
+                "redis://u@h:6379/3",
+                Some("p@"),
+            ),
         ] {
             let remote = Remote::parse(url).unwrap();
             assert_eq!(remote.to_string(), shown);
             assert_eq!(remote.login.password.as_deref(), password);
+        }
+    }
+
+    #[test]
+    fn query_with_two_meanings_is_refused() {
+        for url in [
+            "redis://:sesame@h/1?db=2",
+            "redis://:sesame@h?password=other",
+            "redis://:sesame@h?ssl=true",
+            "redis://:sesame@h/0?client_name=me@elsewhere",
+        ] {
+            let error = Remote::parse(url).unwrap_err().to_string();
+            assert!(
+                error.contains("query") && !error.contains("sesame"),
+                "{error}"
+            );
         }
     }
 
