@@ -8,10 +8,12 @@ use jiff::tz::{Offset, TimeZone};
 /// The length of a unix time in milliseconds, from 2001 to 2286.
 const UNIX_MS_DIGITS: usize = 13;
 /// The forms of a date and time. A zone may follow each of them.
-const FORMATS: [&str; 7] = [
-    // ISO 8601.
+const FORMATS: [&str; 9] = [
+    // ISO 8601. `date -Ins` and Python's logs write a decimal comma.
     "%F %T%.f",
     "%FT%T%.f",
+    "%F %T,%f",
+    "%FT%T,%f",
     "%F %R",
     "%FT%R",
     // The log of a server.
