@@ -73,7 +73,7 @@ pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<Strin
     };
 
     let start = std::env::current_dir()?;
-    let problems = config.problems(&fs::read(path)?, &mut included);
+    let problems = config.problems(&read_text(path)?, &mut included);
     std::env::set_current_dir(start)?;
 
     let describe = |error: &LoadError| {
@@ -179,8 +179,19 @@ pub(crate) fn host_error(error: io::Error) -> HostError {
     HostError::io(reason(&error), error)
 }
 
+/// Reads a configuration or ACL file. Refuses one without line feeds, whose first comment would hide all the rest.
+fn read_text(path: &Path) -> io::Result<Vec<u8>> {
+    let text = fs::read(path)?;
+    let content = text.trim_ascii();
+    if content.contains(&b'\r') && !content.contains(&b'\n') {
+        let why = "Its lines end in a carriage return (CR) alone. Save it with LF or CRLF";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    Ok(text)
+}
+
 pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {
-    fs::read(OsStr::from_bytes(path)).map_err(host_error)
+    read_text(Path::new(OsStr::from_bytes(path))).map_err(host_error)
 }
 
 /// Replaces the ACL file atomically. If that fails, the old file stays.
@@ -221,7 +232,7 @@ impl SourceFiles {
 impl ConfigSource for SourceFiles {
     fn read(&mut self, path: &[u8]) -> Result<Vec<u8>, String> {
         let file = Path::new(OsStr::from_bytes(path));
-        let mut text = fs::read(file).map_err(|error| reason(&error))?;
+        let mut text = read_text(file).map_err(|error| reason(&error))?;
         if !file.ends_with(OWN_FILE) {
             text = self.filtered(text);
         }
@@ -483,6 +494,14 @@ mod tests {
             error.ends_with("none.conf': No such file or directory\n"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn file_with_carriage_returns_alone_is_not_taken_for_one_comment() {
+        let folder = tempfile::tempdir().unwrap();
+        write_in(&folder, "a.conf", "# mine\rrequirepass a\r");
+        let error = load(&sources_in(&folder, "a.conf", &[]), &Backends::default()).unwrap_err();
+        assert!(error.to_string().contains("carriage return"), "{error}");
     }
 
     #[test]
