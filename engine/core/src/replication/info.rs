@@ -41,6 +41,11 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     replicas(view, out);
 
     out.put("master_failover_state", replication.failover().name());
+    // By this, a sentinel knows that no operator has promoted the server.
+    let leading = replication.role.leading();
+    if leading.is_some_and(|leading| leading.has_role_from_start) {
+        out.put("master_role_origin", "start");
+    }
     history_fields(replication, out);
     if replication.takes_data_back(view.ctx.config, view.ctx.server.cluster.is_some()) {
         out.put("master_takes_data_back", 1);
@@ -194,7 +199,7 @@ fn primary_fields(view: &View<'_, '_>, primary: &Upstream, out: &mut InfoFields)
         sync_fields(view, primary, out);
     }
     if !primary.is_online() {
-        // By -1, a sentinel knows a replica that has never synced.
+        // By -1, a sentinel knows a replica that has never synced, or has flushed its data since.
         let lost_at = primary.link_lost_at;
         let secs = lost_at.map_or(-1, |at| now.minus(at).as_secs().cast_signed());
         out.put("master_link_down_since_seconds", secs);

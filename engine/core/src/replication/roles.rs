@@ -45,7 +45,10 @@ pub(super) struct CurrentRole(Role);
 impl CurrentRole {
     /// A server is a primary until it has loaded its files.
     pub(super) fn at_start() -> Self {
-        Self(Role::Primary(Leading::default()))
+        Self(Role::Primary(Leading {
+            has_role_from_start: true,
+            ..Leading::default()
+        }))
     }
 
     #[inline]
@@ -175,6 +178,7 @@ fn become_primary(ctx: &mut ServerCtx<'_>, target: &Target) {
         // Whoever has chosen this server has also chosen its data.
         leading.end_restart_check();
         leading.must_compare = false;
+        leading.has_role_from_start = false;
         return update_admission(ctx);
     }
 

@@ -202,7 +202,7 @@ pub(crate) struct Upstream {
     connect_timeout: Micros,
     /// Since when the replica has not been online.
     pub(in crate::replication) down_since: Micros,
-    /// When the replica last lost its link to this primary or an earlier one. `None` if it has never had one.
+    /// When the replica last lost its link to this primary or an earlier one. `None` if its data come from no such link.
     pub(in crate::replication) link_lost_at: Option<Micros>,
     /// When the replica last came online.
     pub(in crate::replication) online_since: Micros,
@@ -516,6 +516,7 @@ impl Upstream {
     pub(super) const fn forget_contact(&mut self) {
         self.was_online = false;
         self.predecessor_contact = None;
+        self.link_lost_at = None;
     }
 
     /// Keeps changes that arrive while the snapshot is being loaded, until [`Self::go_online`].
