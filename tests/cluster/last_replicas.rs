@@ -5,6 +5,7 @@ use crate::rig::Cluster;
 use anyhow::Result;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
+use dovetail_tests::durable::await_field;
 use dovetail_tests::process::Server;
 
 /// Writes a key, and waits until so many replicas have it on their disks. Returns its slot, and its primary.
@@ -64,6 +65,34 @@ fn a_replica_that_has_restarted_empty_logs_how_to_make_it_take_over() -> Result<
     cluster.members[replica].say(&command)?;
     cluster.await_owner(slot, replica)?;
     assert_eq!(replica_log(&cluster)?.matches(ADVICE).count(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_has_flushed_its_data_for_a_resync_does_not_take_over() -> Result<()> {
+    let launch = dovetail()?
+        .option("cluster-replica-validity-factor", "0")
+        .option("repl-diskless-load", "flushdb");
+    let mut cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
+    let replica = cluster.add(&launch, Some(cluster.owner_of(slot_of(b"a"))?))?;
+    cluster.await_health()?;
+    let (_, primary) = write_key(&cluster, 1)?;
+
+    // A new replication ID forces a full resync, whose snapshot never gets complete.
+    let mut client = cluster.members[primary].client()?;
+    client.expect("MSET {a}1 1 {a}2 2", "+OK\r\n")?;
+    client.expect("CONFIG SET rdb-key-save-delay 1000000000", "+OK\r\n")?;
+    client.expect("DEBUG CHANGE-REPL-ID", "+OK\r\n")?;
+    client.say("CLIENT KILL TYPE replica")?;
+    await_field(&mut cluster.members[replica].client()?, "loading", "1")?;
+    cluster.members[primary].kill()?;
+
+    until("the replica logs why it does not take over", || {
+        let log = cluster.members[replica].server()?.log();
+        Ok(log.contains("because it has no keys").then_some(()))
+    })?;
+    let role = cluster.members[replica].say("INFO replication")?;
+    assert!(role.contains("role:slave"), "{role}");
     Ok(())
 }
 

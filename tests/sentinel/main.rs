@@ -5,6 +5,7 @@
 
 mod client_libraries;
 mod configuration;
+mod empty_servers;
 mod encrypted;
 mod failover;
 mod group;

@@ -19,6 +19,8 @@ use std::rc::Rc;
 const SILENT_HELLOS: u64 = 3;
 /// How long a node may leave a connection unanswered before its name is looked up again.
 const LOOK_UP_AGAIN_AFTER: Micros = Micros::from_secs(2);
+/// While the primary is down, a server's INFO must be at most this old to count.
+pub(crate) const INFO_AGE_MAX_WHILE_DOWN: Micros = Micros::from_secs(5);
 /// How many characters of this sentinel's id go into the names of its connections.
 const ID_CHARS_IN_NAME: usize = 8;
 
@@ -150,9 +152,11 @@ impl Node {
         followed.is_some_and(|followed| state.is_same(followed, address))
     }
 
-    /// Whether to send INFO to the node: its last reply is missing or older than `age`, and no INFO is pending.
+    /// Whether to send INFO to the node: its last reply is missing, older than `age` or from an earlier connection, and no
+    /// INFO is pending.
     pub(crate) fn needs_info(&self, age: Micros, state: &SentinelState) -> bool {
-        !self.awaits_info && self.info_received_at.is_none_or(|at| state.since(at) > age)
+        let is_old = self.info_received_at.is_none_or(|at| state.since(at) > age);
+        !self.awaits_info && (is_old || self.has_reconnected)
     }
 
     /// Reopens connections that are silent or missing, and sends PING and INFO when due. Returns an event for each
@@ -402,6 +406,14 @@ impl Node {
         !self.has_reconnected && self.server_info.run_id == run_id
     }
 
+    /// Whether the last INFO is recent, and comes from the process that is connected now.
+    pub(crate) fn has_current_info(&self, state: &SentinelState) -> bool {
+        let is_recent = |at| state.since(at) <= INFO_AGE_MAX_WHILE_DOWN;
+        self.is_connected(state)
+            && !self.has_reconnected
+            && self.info_received_at.is_some_and(is_recent)
+    }
+
     /// Notes the reply to PING. Returns whether it is PONG.
     pub(crate) fn on_pong(&mut self, value: &Value, state: &mut SentinelState) -> bool {
         let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
@@ -426,7 +438,7 @@ impl Node {
             return None;
         };
 
-        let new = ServerInfo::read(&String::from_utf8_lossy(&text));
+        let mut new = ServerInfo::read(&String::from_utf8_lossy(&text));
         let old = &self.server_info;
         let role = new.role.unwrap_or(self.role);
         let changes = InfoChanges {
@@ -434,6 +446,8 @@ impl Node {
             has_new_role: role != self.role,
         };
 
+        // A promotion keeps the data. So a failover that ends halfway can be repeated, even if the dataset has no keys.
+        new.is_synced |= old.is_synced && role == Role::Primary && !changes.has_rebooted;
         if changes.has_new_role {
             self.role = role;
             self.role_since = now;

@@ -9,6 +9,8 @@ const REPLICAS_MAX: usize = 1024;
 const ID_CHARS_MAX: usize = 64;
 /// The default of `replica-priority`.
 const DEFAULT_PRIORITY: u32 = 100;
+/// The offset of a replica of Redis or Valkey that has flushed its data. Unlike Dovetail, it still reports its last sync.
+const NO_OFFSET: u64 = 1;
 
 /// The role that a server reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +44,12 @@ pub(crate) struct ServerInfo {
     pub(crate) is_primary_link_up: bool,
     /// For how many seconds a replica has been disconnected from its primary. -1 if it has not synced since its start.
     pub(crate) primary_link_down_secs: Option<i64>,
-    /// Whether the server may hold data: it has keys, or it has synced with a primary since its start. The offset proves
-    /// nothing, because Redis and Valkey report 1 for a replica that has started empty.
-    pub(crate) has_data: bool,
+    /// Whether a replica has completed a sync since it started, or since it last flushed its data for a resync.
+    pub(crate) is_synced: bool,
+    pub(crate) has_keys: bool,
+    pub(crate) is_loading: bool,
+    /// Whether the server has started as a primary, and has not got REPLICAOF NO ONE since. Only Dovetail reports that.
+    pub(crate) has_role_from_start: bool,
     /// Replicas with the lowest number are promoted first; 0 means never.
     pub(crate) priority: u32,
     /// The current replication id, and the previous one.
@@ -67,7 +72,10 @@ impl Default for ServerInfo {
             primary_address: None,
             is_primary_link_up: false,
             primary_link_down_secs: None,
-            has_data: false,
+            is_synced: false,
+            has_keys: false,
+            is_loading: false,
+            has_role_from_start: false,
             priority: DEFAULT_PRIORITY,
             replication_ids: Default::default(),
             offset: 0,
@@ -92,13 +100,15 @@ impl ServerInfo {
                 "master_replid2" => info.replication_ids[1] = id(),
                 "role" if value == "master" => info.role = Some(Role::Primary),
                 "role" if value == "slave" => info.role = Some(Role::Replica),
+                "master_role_origin" => info.has_role_from_start = value == "start",
+                "loading" => info.is_loading = value == "1",
                 "master_failover_state" => info.is_handing_over = value != "no-failover",
                 "master_host" => host = value,
                 "master_port" => port = value,
                 "master_link_status" => info.is_primary_link_up = value == "up",
                 "master_link_down_since_seconds" => {
                     let secs = value.parse::<i64>().unwrap_or(0);
-                    info.has_data |= secs >= 0;
+                    info.is_synced = secs >= 0;
                     info.primary_link_down_secs = Some(secs);
                 }
                 "slave_priority" => info.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
@@ -106,12 +116,13 @@ impl ServerInfo {
                 "replica_announced" => info.is_announced = value != "0",
                 "quorum_state" => info.is_linearizable = true,
                 // A line of the section `Keyspace`, such as `db0:keys=5`.
-                _ if value.starts_with("keys=") => info.has_data = true,
+                _ if value.starts_with("keys=") => info.has_keys = true,
                 _ => info.replicas.extend(replica(field, value)),
             }
         }
 
-        info.has_data |= info.is_primary_link_up;
+        info.is_synced &= info.offset != NO_OFFSET;
+        info.is_synced |= info.is_primary_link_up;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
         info
@@ -183,15 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_has_data_if_it_has_keys_or_has_synced() {
-        let has_data = |text| ServerInfo::read(text).has_data;
-        assert!(!has_data(
-            "slave_repl_offset:1\r\nmaster_link_down_since_seconds:-1\r\n"
-        ));
-        assert!(has_data(
-            "master_link_down_since_seconds:-1\r\ndb0:keys=5,expires=0\r\n"
-        ));
-        assert!(has_data("master_link_down_since_seconds:0\r\n"));
-        assert!(has_data("master_link_status:up\r\n"));
+    fn keys_and_a_completed_sync_are_told_apart() {
+        let read = |text| {
+            let info = ServerInfo::read(text);
+            (info.has_keys, info.is_synced)
+        };
+        assert_eq!(read("master_link_down_since_seconds:-1"), (false, false));
+        assert_eq!(read("master_link_down_since_seconds:0"), (false, true));
+        let flushed_redis = "slave_repl_offset:1\r\nmaster_link_down_since_seconds:5";
+        assert_eq!(read(flushed_redis), (false, false));
+        assert_eq!(read("master_link_status:up"), (false, true));
+        assert_eq!(read("db0:keys=5,expires=0"), (true, false));
     }
 }

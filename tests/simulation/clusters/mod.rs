@@ -3,6 +3,7 @@
 mod busy_members;
 mod cold_slots;
 mod elected_failover;
+mod empty_servers;
 mod failover;
 pub(crate) mod group;
 mod hash_slots;

@@ -6,7 +6,7 @@ use crate::config::{
     OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_args,
 };
 use crate::failover::Cause;
-use crate::group::UNSUPPORTED_MODE;
+use crate::group::{Occasion, UNSUPPORTED_MODE};
 use crate::monitor::Monitor;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CmdError, Outcome};
@@ -98,9 +98,9 @@ pub(super) fn failover(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
              anyway.",
         ));
     }
-    // The last INFO may be old, so accept replicas that are disconnected from the primary too. The
-    // failover requests a new INFO, and then selects only among connected replicas.
-    if group.best_replica(&monitor.state).is_none() {
+    let selection = group.select(Occasion::Request, &monitor.state);
+    if selection.best.is_none() {
+        monitor.log_passed_over(id, &selection);
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",
         ));

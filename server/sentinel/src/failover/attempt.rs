@@ -7,7 +7,7 @@ use super::failover_to::{FailoverTo, FailoverToError};
 use super::reconfigure::{Reconf, Reconfiguration};
 use crate::connections::PendingRequest;
 use crate::election::{Election, ElectionState};
-use crate::group::Group;
+use crate::group::{Group, Occasion};
 use crate::ids::{ReplicaId, ServerId};
 use crate::peers::Peers;
 use crate::server_info::Role;
@@ -72,6 +72,8 @@ pub(crate) struct Abort(pub(crate) LogEvent, pub(crate) Retry);
 pub(crate) enum Retry {
     /// After twice `failover-timeout`.
     Late,
+    /// Like `Late`, or as soon as all servers answer and a replica qualifies, because no better one can appear then.
+    WhenAllAnswer,
     /// After a short random delay: the votes were split, so no other sentinel leads.
     Soon,
     /// Without a delay, as soon as the primary is down. Used if a client had requested the failed attempt.
@@ -261,29 +263,30 @@ impl Attempt {
             return Ok(StageOutcome::Wait);
         }
 
-        let retry = if self.is_requested() {
-            Retry::AtOnce
-        } else {
-            Retry::Late
-        };
+        let is_requested = self.is_requested();
+        let abort = |event, retry| Abort(event, if is_requested { Retry::AtOnce } else { retry });
         // Only the fresh INFO is sure to show a mode that an operator has just changed.
         if group.has_unsupported_mode() {
-            return Err(Abort(log_event::MINUS_ABORT_UNSUPPORTED_MODE, retry));
+            return Err(abort(log_event::MINUS_ABORT_UNSUPPORTED_MODE, Retry::Late));
         }
 
-        let best = if self.is_requested() {
-            group.best_replica_on_request(state)
+        let occasion = if is_requested {
+            Occasion::RequestedFailover
         } else {
-            group.best_replica(state)
+            Occasion::PrimaryDown
         };
-        let Some(best) = best else {
-            // No replica qualifies. After a refused FAILOVER TO, retry: the replica may still be connecting to the
-            // primary.
-            if self.refused_at.is_some() && self.has_patience(state) {
-                self.select_again(group, state);
-                return Ok(StageOutcome::Wait);
-            }
-            return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
+        let selection = group.select(occasion, state);
+        // After a refused FAILOVER TO, retry: the replica may still be connecting to the primary.
+        if selection.best.is_none() && self.refused_at.is_some() && self.has_patience(state) {
+            self.select_again(group, state);
+            return Ok(StageOutcome::Wait);
+        }
+        group.log_passed_over(&selection, state);
+        let Some(best) = selection.best else {
+            return Err(abort(
+                log_event::MINUS_ABORT_NO_GOOD_SLAVE,
+                Retry::WhenAllAnswer,
+            ));
         };
 
         // This enters the stage `SendPromotion`. A requested failover tries FAILOVER TO instead,

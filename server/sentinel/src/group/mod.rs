@@ -1,9 +1,11 @@
 //! A primary and its replicas: keeps contact with these servers, learns from their INFO, notices which of them are
 //! down, and sends them the commands of a failover.
 
+mod empty_servers;
 mod selection;
 mod unsupported_mode;
 
+pub(crate) use selection::{Occasion, Selection};
 pub(crate) use unsupported_mode::UNSUPPORTED_MODE;
 
 use crate::address::Address;
@@ -28,9 +30,8 @@ const REPLICAS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) node: Node,
-    /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
-    /// did.
-    synced_run_id: Option<String>,
+    /// Whether this sentinel has seen the replica in sync with the primary, and with no other server since.
+    has_been_in_sync: bool,
     /// Set when this sentinel has replaced the server as the primary; see [`Group::close_late_clients`].
     demotion: Option<Demotion>,
 }
@@ -40,13 +41,6 @@ pub(crate) struct Replica {
 struct Demotion {
     at: Micros,
     run_id: String,
-}
-
-impl Replica {
-    /// Whether this sentinel has ever seen the replica in sync with the primary. If not, its data may be outdated.
-    pub(crate) const fn has_been_in_sync(&self) -> bool {
-        self.synced_run_id.is_some()
-    }
 }
 
 /// A primary and its replicas.
@@ -144,7 +138,7 @@ impl Group {
     pub(crate) fn add_replica(&mut self, id: ReplicaId, address: Address, now: Micros) {
         let replica = Replica {
             node: self.new_node(ServerId::Replica(id), address, now),
-            synced_run_id: None,
+            has_been_in_sync: false,
             demotion: None,
         };
         self.replicas.insert(id, replica);
@@ -269,7 +263,7 @@ impl Group {
 
 /// Commands to the servers.
 impl Group {
-    /// The timing for monitoring a server. A replica is asked for INFO every second while `is_urgent`, or while it
+    /// The timing for monitoring a server. It is asked for INFO every second while `is_urgent`, and so is a replica that
     /// is disconnected from its primary.
     pub(crate) fn periods(
         &self,
@@ -279,7 +273,7 @@ impl Group {
     ) -> Periods {
         let usual = state.timers.info_period;
         let is_cut_off = self.node(server).server_info.primary_link_down_secs;
-        let info = if server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
+        let info = if is_urgent || (server != ServerId::Primary && is_cut_off.is_some()) {
             usual.min(Micros::from_secs(1))
         } else {
             usual
@@ -465,7 +459,6 @@ impl Group {
         match server {
             ServerId::Primary if role == Role::Primary => self.add_reported_replicas(state),
             ServerId::Primary => {}
-            // Remember that this replica has been in sync with the primary.
             ServerId::Replica(id) => self.note_sync(id, state),
         }
         self.check_mode(state);
@@ -487,9 +480,8 @@ impl Group {
     fn note_sync(&mut self, id: ReplicaId, state: &SentinelState) {
         if let Some(replica) = self.replicas.get_mut(&id)
             && replica.node.server_info.is_primary_link_up
-            && replica.node.follows(&self.primary.address, state)
         {
-            replica.synced_run_id = Some(replica.node.server_info.run_id.clone());
+            replica.has_been_in_sync = replica.node.follows(&self.primary.address, state);
         }
     }
 

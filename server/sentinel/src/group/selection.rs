@@ -1,22 +1,56 @@
-//! Selects the replica that a failover promotes.
+//! Selects the replica that a failover promotes, and logs why others are passed over.
 
+use super::empty_servers::Evidence;
 use super::{Group, Replica};
-use crate::ids::ReplicaId;
+use crate::ids::{ReplicaId, ServerId};
+use crate::node::INFO_AGE_MAX_WHILE_DOWN;
 use crate::server_info::ServerInfo;
 use crate::state::SentinelState;
 use crate::timers::Timers;
 use dovetail_base::Micros;
+use dovetail_seam::log_event;
 use std::cmp::Reverse;
 
 /// A server that has not answered for this many ping periods takes no part in a failover.
 const SILENT_PINGS: u64 = 5;
-/// While the primary is down, a replica's INFO must be at most this old.
-const INFO_AGE_MAX_WHILE_DOWN: Micros = Micros::from_secs(5);
 /// While the primary is up, a replica's INFO may be this many INFO periods old.
 const INFO_AGE_MAX_PERIODS: u64 = 3;
 /// A replica may have disconnected this many times `down-after-milliseconds` before its primary
 /// went down.
 const DISCONNECTED_PERIODS_MAX: u64 = 10;
+
+/// What a replica is selected for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// An automatic failover.
+    PrimaryDown,
+    /// The reply to SENTINEL FAILOVER. The last INFO may be old, so a replica need not be connected to the primary.
+    Request,
+    /// The failover that a client has requested. If the primary still works, only replicas connected to it qualify,
+    /// because the others lack the latest writes.
+    RequestedFailover,
+}
+
+/// The result of looking at each replica.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) best: Option<ReplicaId>,
+    passed_over: Vec<(ReplicaId, Obstacle)>,
+}
+
+/// Why a replica cannot be promoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Silent,
+    Loading,
+    OldInfo,
+    PriorityZero,
+    /// It is not in sync with a primary that works.
+    NotInSync,
+    Stale,
+    /// It has no copy of the data, which this server may have.
+    DataElsewhere(ServerId, Evidence),
+}
 
 impl Group {
     /// Whether the primary is up and can pass on its role with FAILOVER TO.
@@ -27,61 +61,98 @@ impl Group {
             && self.primary.is_connected(state)
     }
 
-    /// The best replica to promote now, whether or not it is still connected to the primary.
-    pub(crate) fn best_replica(&self, state: &SentinelState) -> Option<ReplicaId> {
+    /// Finds the best replica to promote now.
+    pub(crate) fn select(&self, occasion: Occasion, state: &SentinelState) -> Selection {
         let selector = ReplicaSelector {
             now: state.time(),
             timers: &state.timers,
-            is_primary_serving: false,
+            is_primary_serving: occasion == Occasion::RequestedFailover
+                && self.can_coordinate(state),
         };
-        self.select_with(selector, state)
-    }
 
-    /// The best replica to promote in a failover that a client has requested. If the primary still
-    /// works, only replicas connected to it qualify, because the others lack the latest writes.
-    pub(crate) fn best_replica_on_request(&self, state: &SentinelState) -> Option<ReplicaId> {
-        let selector = ReplicaSelector {
-            now: state.time(),
-            timers: &state.timers,
-            is_primary_serving: self.can_coordinate(state),
-        };
-        self.select_with(selector, state)
-    }
-
-    /// Lets `selector` choose among the reachable replicas that have the primary's data.
-    fn select_with(
-        &self,
-        selector: ReplicaSelector<'_>,
-        state: &SentinelState,
-    ) -> Option<ReplicaId> {
-        selector.select(self, |replica| {
-            let follows = self.is_with_primary(replica, state);
-            replica.node.is_connected(state) && self.has_copy_on(replica, follows)
-        })
-    }
-
-    /// Whether a replica has a copy of the primary's data; `follows` says whether it follows this primary. A replica
-    /// that has not finished its first resync is empty, or has another server's data. If it were promoted, the old
-    /// primary would follow it and discard its own data.
-    fn has_copy_on(&self, replica: &Replica, follows: bool) -> bool {
-        let info = &replica.node.server_info;
-        let own_info = &self.primary.server_info;
-        // A replica adopts its primary's replication id when its first full resync ends. The id also survives a restart
-        // from an empty snapshot, so it proves a copy only together with data.
-        let is_shared = |id: &String| {
-            let is_id = id.bytes().any(|digit| digit != b'0');
-            is_id && own_info.replication_ids.contains(id)
-        };
-        if info.has_data && info.replication_ids.iter().any(is_shared) {
-            return true;
+        let mut candidates = Vec::new();
+        let mut passed_over = Vec::new();
+        for (&id, replica) in &self.replicas {
+            let has_copy = self.has_copy_on(replica, self.is_with_primary(replica, state));
+            let obstacle = match selector.obstacle(self, replica) {
+                _ if !replica.node.is_connected(state) => Some(Obstacle::Silent),
+                None if !has_copy => self.obstacle_without_copy(id, occasion, state),
+                obstacle => obstacle,
+            };
+            match obstacle {
+                Some(obstacle) => passed_over.push((id, obstacle)),
+                None => candidates.push((!has_copy, rank(&replica.node.server_info), id)),
+            }
         }
-        let has_other_data = info.is_primary_link_up && !follows;
-        let is_same_process = replica.synced_run_id.as_ref() == Some(&info.run_id);
-        // The ids prove nothing in two cases: a restarted replica may have lost its id but not its data, and the id
-        // of a primary that has never answered this sentinel is unknown.
-        let is_id_unknown = replica.has_been_in_sync() || own_info.replication_ids[0].is_empty();
-        !has_other_data && (is_same_process || (is_id_unknown && info.has_data))
+
+        let best = candidates.into_iter().min().map(|(.., id)| id);
+        Selection { best, passed_over }
     }
+
+    /// Applies the rule for empty servers to a replica that has no copy of the data.
+    fn obstacle_without_copy(
+        &self,
+        id: ReplicaId,
+        occasion: Occasion,
+        state: &SentinelState,
+    ) -> Option<Obstacle> {
+        // A working primary can get its first key at any moment.
+        if self.primary.is_up() {
+            return Some(Obstacle::NotInSync);
+        }
+        // Scripts repeat SENTINEL FAILOVER until it succeeds, so that command alone is no consent to a loss.
+        if occasion != Occasion::PrimaryDown && self.replicas[&id].is_promoted() {
+            return None;
+        }
+        let (server, evidence) = self.other_server_with_data(id, state)?;
+        Some(Obstacle::DataElsewhere(server, evidence))
+    }
+
+    /// Logs a line for each replica that cannot be promoted.
+    pub(crate) fn log_passed_over(&self, selection: &Selection, state: &mut SentinelState) {
+        for &(id, obstacle) in &selection.passed_over {
+            let replica = &self.replicas[&id];
+            let line = format!(
+                "The replica {} of {} is passed over, because {}",
+                state.host_and_port(&replica.node.address),
+                self.name,
+                self.explain(obstacle, replica, state)
+            );
+            state.host.log(log_event::PLUS_STATE_SELECT_SLAVE, &line);
+        }
+    }
+
+    fn explain(&self, obstacle: Obstacle, replica: &Replica, state: &SentinelState) -> String {
+        let reason = match obstacle {
+            Obstacle::Silent => "it does not answer",
+            Obstacle::Loading => "it is loading",
+            Obstacle::OldInfo => "it has sent no recent INFO",
+            Obstacle::PriorityZero => "it has replica-priority 0",
+            Obstacle::NotInSync => "it is not in sync with the primary, which still counts as up",
+            Obstacle::Stale => "it lost its link long before the primary went down",
+            Obstacle::DataElsewhere(server, evidence) => {
+                let lack = if replica.node.server_info.has_keys {
+                    "its keys are not those of the primary"
+                } else {
+                    "it is empty"
+                };
+                return format!(
+                    "{lack}, and {} {}. To give up the data of the other servers, send the replica REPLICAOF NO ONE, \
+                     and then send a sentinel SENTINEL FAILOVER {}",
+                    state.host_and_port(&self.node(server).address),
+                    evidence.as_str(),
+                    self.name
+                );
+            }
+        };
+        reason.to_owned()
+    }
+}
+
+/// Sorts the best replica first: lowest priority number, then highest offset, then first run id.
+fn rank(info: &ServerInfo) -> impl Ord + use<> {
+    let name = info.run_id.to_ascii_lowercase();
+    (info.priority, Reverse(info.offset), name.is_empty(), name)
 }
 
 /// The inputs for selecting the replica to promote, apart from the `Group`.
@@ -116,9 +187,8 @@ impl ReplicaSelector<'_> {
         Some(seen.max(apart.unwrap_or_default()))
     }
 
-    /// Whether a replica may be promoted: it answers PING, its INFO is recent, its priority is not 0, and it
-    /// was connected to the primary until that went down.
-    fn is_eligible(self, group: &Group, replica: &Replica) -> bool {
+    /// Why a replica may not be promoted, whatever data it has.
+    fn obstacle(self, group: &Group, replica: &Replica) -> Option<Obstacle> {
         let node = &replica.node;
         let info = &replica.node.server_info;
         let down_for = self.down_for(group);
@@ -133,45 +203,34 @@ impl ReplicaSelector<'_> {
         // the primary, plus some tolerance.
         let tolerance = group.settings.down_after.times(DISCONNECTED_PERIODS_MAX);
         let link_down_max = down_for.unwrap_or_default().plus(tolerance);
-        let was_connected = if self.is_primary_serving {
-            info.is_primary_link_up
+
+        if !node.is_up() || self.now.minus(node.last_valid_reply_at) > silence_max {
+            Some(Obstacle::Silent)
+        } else if !node.info_received_at.is_some_and(is_recent) {
+            Some(Obstacle::OldInfo)
+        } else if info.is_loading {
+            Some(Obstacle::Loading)
+        } else if info.priority == 0 {
+            Some(Obstacle::PriorityZero)
+        } else if self.is_primary_serving {
+            (!info.is_primary_link_up).then_some(Obstacle::NotInSync)
         } else {
-            info.primary_link_down_for() <= link_down_max
-        };
-
-        node.is_up()
-            && self.now.minus(node.last_valid_reply_at) <= silence_max
-            && node.info_received_at.is_some_and(is_recent)
-            && was_connected
-            && info.priority > 0
-    }
-
-    /// The best eligible replica among those that are `usable`: lowest priority number, then highest offset, then
-    /// first run id.
-    fn select(self, group: &Group, is_usable: impl Fn(&Replica) -> bool) -> Option<ReplicaId> {
-        let all = group.replicas.iter();
-        let eligible =
-            all.filter(|(_, replica)| is_usable(replica) && self.is_eligible(group, replica));
-        let best = eligible.min_by_key(|(_, replica)| {
-            let info = &replica.node.server_info;
-            let name = info.run_id.to_ascii_lowercase();
-            (info.priority, Reverse(info.offset), name.is_empty(), name)
-        });
-        best.map(|(id, _)| *id)
+            (info.primary_link_down_for() > link_down_max).then_some(Obstacle::Stale)
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::address::Address;
     use crate::config::{PrimaryConfig, Settings};
-    use crate::ids::{PrimaryId, ServerId};
+    use crate::ids::PrimaryId;
 
     const NOW: Micros = Micros::from_secs(1_000);
 
     /// A primary that has been down for a second, and replicas with these reports.
-    fn group(reports: &[ServerInfo]) -> Group {
+    pub(in crate::group) fn group(reports: &[ServerInfo]) -> Group {
         let address = |port| Address {
             host: "10.0.0.1".to_owned(),
             port,
@@ -207,7 +266,12 @@ mod tests {
             timers: &timers,
             is_primary_serving,
         };
-        selector.select(group, |_| true).map(|id| id.0)
+        group
+            .replicas
+            .iter()
+            .filter(|(_, replica)| selector.obstacle(group, replica).is_none())
+            .min_by_key(|(_, replica)| rank(&replica.node.server_info))
+            .map(|(id, _)| id.0)
     }
 
     fn chosen(group: &Group) -> Option<u64> {
@@ -266,51 +330,10 @@ mod tests {
     }
 
     #[test]
-    fn the_replication_id_shows_whether_a_replica_has_a_copy() {
-        let none = "0".repeat(40);
-        let ids = |ids: [&str; 2]| ids.map(str::to_owned);
-        let mut group = group(&[server_info(100, 9, "run")]);
-        let mut replica = group.replicas.pop_first().expect("it has one").1;
-        let info = |replica: &mut Replica, names, has_data| {
-            replica.node.server_info.replication_ids = ids(names);
-            replica.node.server_info.has_data = has_data;
-        };
-        // A sentinel that has never seen the primary must trust a replica that has any data.
-        info(&mut replica, ["own", &none], true);
-        assert!(group.has_copy_on(&replica, true));
-        info(&mut replica, ["own", &none], false);
-        assert!(!group.has_copy_on(&replica, true), "it is empty");
-
-        group.primary.server_info.replication_ids = ids(["now", &none]);
-        info(&mut replica, ["own", &none], true);
-        assert!(
-            !group.has_copy_on(&replica, true),
-            "the data of another server"
-        );
-        info(&mut replica, ["now", &none], true);
-        assert!(group.has_copy_on(&replica, true));
-        info(&mut replica, ["now", &none], false);
-        assert!(
-            !group.has_copy_on(&replica, true),
-            "it has restarted from an empty snapshot"
-        );
-
-        // The sentinel has seen it in sync. Then the primary has restarted, and has a new id.
-        info(&mut replica, ["before", &none], true);
-        replica.synced_run_id = Some("run".to_owned());
-        assert!(group.has_copy_on(&replica, true));
-        replica.node.server_info.is_primary_link_up = true;
-        assert!(
-            !group.has_copy_on(&replica, false),
-            "it has copied from another server since"
-        );
-
-        // The replica itself has restarted, with or without the data on its disk.
-        replica.node.server_info.is_primary_link_up = false;
-        replica.synced_run_id = Some("earlier run".to_owned());
-        assert!(group.has_copy_on(&replica, true));
-        info(&mut replica, ["own", &none], false);
-        assert!(!group.has_copy_on(&replica, true), "it has lost its data");
+    fn a_replica_that_is_loading_is_not_selected() {
+        let mut loading = server_info(1, 9, "a");
+        loading.is_loading = true;
+        assert_eq!(chosen(&group(&[loading, server_info(9, 1, "b")])), Some(3));
     }
 
     #[test]

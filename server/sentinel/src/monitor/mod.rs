@@ -13,6 +13,7 @@ use crate::address::Address;
 use crate::config::{Config, PrimaryConfig, Settings};
 use crate::election::{Urgency, Vote};
 use crate::failover::{Abort, Cause, Retry};
+use crate::group::Selection;
 use crate::ids::{PrimaryId, ServerId};
 use crate::peers::Peers;
 use crate::state::SentinelState;
@@ -275,6 +276,12 @@ impl Monitor {
                 node.log_in_again(&mut self.state);
             }
         }
+    }
+
+    /// Logs why the replicas of a primary cannot be promoted.
+    pub(crate) fn log_passed_over(&mut self, id: PrimaryId, selection: &Selection) {
+        let (watched, _, state) = self.parts(id);
+        watched.group.log_passed_over(selection, state);
     }
 
     /// Begins the failover that a client has requested. Returns `false` if its epoch cannot be written to disk.

@@ -4,6 +4,7 @@ use super::WatchedPrimary;
 use crate::address::Address;
 use crate::election::Urgency;
 use crate::failover::{Abort, Attempt, Cause, Retry, StageOutcome};
+use crate::group::Occasion;
 use crate::ids::ServerId;
 use crate::peers::Peers;
 use crate::state::SentinelState;
@@ -16,6 +17,8 @@ pub(super) enum NextAttempt {
     /// This or another sentinel made an attempt at this time. The next failover may begin after twice
     /// `failover-timeout`.
     AfterAttempt(Micros),
+    /// This sentinel found no replica to promote at this time. It waits as after any attempt, unless all servers answer.
+    AfterNoReplica(Micros),
     /// A failover may begin at this time.
     At(Micros),
 }
@@ -30,12 +33,20 @@ impl WatchedPrimary {
         self.group.check_servers_down(state);
         self.election.check_voters_down(&self.group, peers, state);
         self.election.check_objectively_down(&self.group, state);
-        let timeout = self.group.settings().failover_timeout;
-        let is_time = match self.next_attempt {
+        self.election.odown_since.is_some() && self.attempt.is_none() && self.is_attempt_due(state)
+    }
+
+    fn is_attempt_due(&self, state: &SentinelState) -> bool {
+        let group = &self.group;
+        let has_waited = |then| state.since(then) > group.settings().failover_timeout.times(2);
+        match self.next_attempt {
             NextAttempt::At(then) => state.time() >= then,
-            NextAttempt::AfterAttempt(then) => state.since(then) > timeout.times(2),
-        };
-        self.election.odown_since.is_some() && is_time && self.attempt.is_none()
+            NextAttempt::AfterAttempt(then) => has_waited(then),
+            NextAttempt::AfterNoReplica(then) => {
+                let has_candidate = || group.select(Occasion::PrimaryDown, state).best.is_some();
+                has_waited(then) || (group.have_all_answered(state) && has_candidate())
+            }
+        }
     }
 
     /// Whether the sentinel that this one voted for may be running a failover right now.
@@ -117,6 +128,7 @@ impl WatchedPrimary {
         self.attempt = None;
         match retry {
             Retry::Late => {}
+            Retry::WhenAllAnswer => self.next_attempt = NextAttempt::AfterNoReplica(state.soon()),
             Retry::Soon => self.next_attempt = NextAttempt::At(state.soon()),
             Retry::AtOnce => self.next_attempt = NextAttempt::NOW,
         }

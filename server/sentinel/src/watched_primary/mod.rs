@@ -90,7 +90,7 @@ impl WatchedPrimary {
 
     /// Whether the primary is down or a failover runs, so that a replica may have to be selected or corrected soon.
     fn is_urgent(&self) -> bool {
-        self.election.odown_since.is_some() || self.attempt.is_some()
+        !self.group.primary.is_up() || self.attempt.is_some()
     }
 
     /// Keeps contact with the servers, and sends the hellos that are due.

@@ -158,7 +158,9 @@ impl ServerProgram {
         disk.put_file(&Self::config_file(), &config);
     }
 
-    fn config_file() -> PathBuf {
+    /// The path of the configuration file on a server's disk.
+    #[must_use]
+    pub fn config_file() -> PathBuf {
         [SimDisk::HOME, "dovetail.conf"].iter().collect()
     }
 }
