@@ -103,6 +103,14 @@ impl Node {
         Ok(file.write_all(lines.as_bytes())?)
     }
 
+    pub(crate) fn read_config(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.folder.join(CONFIG_FILE))?)
+    }
+
+    pub(crate) fn replace_config(&self, text: &str) -> Result<()> {
+        Ok(fs::write(self.folder.join(CONFIG_FILE), text)?)
+    }
+
     /// Starts the program and connects to it. It may still be loading.
     pub(crate) fn start(&mut self, program: Program, loads_slowly: bool) -> Result<()> {
         let micros_per_key = if loads_slowly { "20000" } else { "0" };

@@ -105,6 +105,16 @@ impl Watcher for Cluster {
             .try_for_each(|voter| self.introduce(voter, primary))
     }
 
+    fn crash(&mut self) -> Result<()> {
+        self.voters.iter_mut().try_for_each(Node::kill)
+    }
+
+    fn restart(&mut self) -> Result<()> {
+        self.voters
+            .iter_mut()
+            .try_for_each(|voter| voter.start(self.program, false))
+    }
+
     fn attach(&self, replica: &Node, primary: &Node) -> Result<()> {
         self.introduce(replica, primary)?;
         let id = primary.ask("CLUSTER MYID")?.text();

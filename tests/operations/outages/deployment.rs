@@ -31,6 +31,8 @@ struct Server {
     name: Name,
     node: Node,
     life: Life,
+    /// Its configuration before any failover.
+    first_config: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,6 +61,7 @@ impl Deployment {
                 name: Name(index),
                 node,
                 life: Life::First,
+                first_config: String::new(),
             });
         }
         Ok(Self {
@@ -74,11 +77,14 @@ impl Deployment {
             Step::Watch => self.watcher.start(&self.servers[FIRST_PRIMARY.0].node),
             Step::Replicate => self.replicate(),
             Step::Write(ref numbers) => self.write(numbers.clone()),
+            Step::Settle => eventually(|| self.check_quiet()),
             Step::Save(server) => self.node(server).ask("SAVE").map(drop),
             Step::SaveSlowly(server, command) => self.save_slowly(server, command),
             Step::Crash(ref servers) => self.crash(servers),
             Step::LoseFiles(server) => self.node(server).lose_files(),
             Step::Detect => self.detect(),
+            Step::CrashAll => self.crash_all(),
+            Step::Recover => self.recover(),
         }
     }
 
@@ -95,10 +101,13 @@ impl Deployment {
         })
     }
 
-    fn replicate(&self) -> Result<()> {
+    fn replicate(&mut self) -> Result<()> {
         for replica in &self.servers[1..] {
             self.watcher
                 .attach(&replica.node, self.node(FIRST_PRIMARY))?;
+        }
+        for server in &mut self.servers {
+            server.first_config = server.node.read_config()?;
         }
         // Otherwise the next write could still become part of a full sync.
         eventually(|| self.check_quiet())
@@ -136,6 +145,30 @@ impl Deployment {
             server.node.kill_with_children()?;
         }
         Ok(())
+    }
+
+    fn crash_all(&mut self) -> Result<()> {
+        // A sentinel saves its quorum, and would be armed at its next start.
+        self.watcher.disarm(&self.running_nodes())?;
+        self.watcher.crash()?;
+
+        let names: Vec<Name> = self.servers.iter().map(|server| server.name).collect();
+        self.crash(&names)?;
+        self.servers
+            .iter()
+            .try_for_each(|server| server.node.replace_config(&server.first_config))
+    }
+
+    /// Starts the watcher again. It must find back to the servers, whichever primary it remembers.
+    fn recover(&mut self) -> Result<()> {
+        self.watcher.restart()?;
+        // Otherwise the speed of a sync would decide which data survive.
+        eventually(|| self.common_keys())?;
+
+        let servers = self.running_nodes();
+        self.watcher.arm(&servers)?;
+        eventually(|| self.check_quiet())?;
+        self.watcher.disarm(&servers)
     }
 
     /// Lets the watcher act on the crash of the primary. It must promote a replica if one qualifies, and only then.

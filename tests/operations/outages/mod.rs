@@ -1,11 +1,13 @@
 //! Compares outages under Sentinel and in a cluster: up to two servers crash at once, some of them in the middle of a save.
+//! Often everything restarts afterwards, with the first command lines. Some datasets have no keys until the end.
 //!
 //! Shape: a seed gives a `script` for a primary, its replicas, and a `watcher` that can promote one of them. It runs on
 //! three `deployment`s at once: one of Redis, one of Dovetail, and a mix of both. Each must fail over if a replica
 //! qualifies, and only then. Once all servers are back, they must agree, and have at least the keys that Redis has.
 //!
-//! Invariant: no outcome depends on how long a step takes. The watcher acts only in the step `Detect`, so the script
-//! decides which servers are back by then. Each save has the same result on the disk whether or not a crash cuts it short.
+//! Invariant: no outcome depends on how long a step takes. The watcher acts only in the steps `Detect` and `Recover`,
+//! so the script decides which servers are back by then. Each save has the same result on the disk whether or not a crash
+//! cuts it short.
 //!
 //! The scripts avoid the one case in which Dovetail keeps less on purpose: without persistence, only Redis leaves the snapshot
 //! of a full sync on the disk. Such a server keeps its files only if the primary has the same keys on its own disk. In the
@@ -40,6 +42,11 @@ struct Outcome {
 #[test]
 fn a_replica_that_restarts_from_an_empty_snapshot_is_not_promoted() -> Result<()> {
     compare_script(&Script::with_empty_snapshot())
+}
+
+#[test]
+fn a_cache_of_two_servers_recovers_from_a_reboot_after_a_failover() -> Result<()> {
+    compare_script(&Script::with_rebooted_cache())
 }
 
 /// Runs the script of a seed.

@@ -1,10 +1,10 @@
-//! The script of an outage: writes and saves, a crash of one or two servers, and the order in which they return.
+//! The script of an outage: writes and saves, a crash of one or two servers, the order in which they return, and a reboot.
 
 use std::fmt;
 use std::ops::Range;
 
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use crate::layout::{Name, Persistence};
@@ -50,6 +50,8 @@ pub(super) enum Step {
     Replicate,
     /// Adds the keys with these numbers, and waits until all servers have them.
     Write(Range<usize>),
+    /// Waits until all agree on the roles.
+    Settle,
     /// `SAVE`
     Save(Name),
     /// A command that saves in the background, and takes seconds. The next steps do not wait for its end.
@@ -60,12 +62,19 @@ pub(super) enum Step {
     LoseFiles(Name),
     /// The watcher notices that the first primary is down, and replaces it if it can.
     Detect,
+    /// Kills the watcher and all servers. The servers forget what `CONFIG REWRITE` has saved since `Replicate`, as if they
+    /// had only a command line.
+    CrashAll,
+    /// The watcher starts again, and must name a working primary.
+    Recover,
 }
 
 struct Generator {
     rng: SmallRng,
     script: Script,
     key_count: usize,
+    /// Whether the dataset has no keys until the last step.
+    stays_empty: bool,
 }
 
 impl Script {
@@ -78,7 +87,9 @@ impl Script {
             servers: (0..count).map(|_| random_persistence(&mut rng)).collect(),
             steps: Vec::new(),
         };
+        let has_reboot = rng.random();
         let mut generator = Generator {
+            stays_empty: rng.random_bool(0.3),
             rng,
             script,
             key_count: 0,
@@ -87,8 +98,14 @@ impl Script {
         generator.set_up();
         generator.age_the_snapshots();
         generator.begin_slow_saves();
-        let victims = generator.crash();
+        // A reboot changes roles only after a failover, which is likelier if all replicas survive.
+        let victims = generator.crash(if has_reboot { 0.25 } else { 0.8 });
         generator.bring_back(victims);
+        if has_reboot {
+            generator.write();
+            generator.reboot();
+        }
+        generator.stays_empty = false;
         generator.write();
         generator.script
     }
@@ -96,10 +113,6 @@ impl Script {
     /// A replica syncs while the primary is empty, and restarts from that snapshot. Few seeds would lead to this.
     pub(super) fn with_empty_snapshot() -> Self {
         let replica = Name(1);
-        let start = |server| Step::Start {
-            server,
-            in_mix: Program::Redis,
-        };
         Self {
             mode: Mode::Sentinel,
             watcher_in_mix: Program::Dovetail,
@@ -119,8 +132,44 @@ impl Script {
         }
     }
 
+    /// The sentinel remembers a failover that two servers without persistence have forgotten.
+    pub(super) fn with_rebooted_cache() -> Self {
+        let replica = Name(1);
+        Self {
+            mode: Mode::Sentinel,
+            watcher_in_mix: Program::Dovetail,
+            servers: vec![Persistence::Off; 2],
+            steps: vec![
+                start(FIRST_PRIMARY),
+                Step::Watch,
+                start(replica),
+                Step::Replicate,
+                Step::Write(0..KEYS_PER_WRITE),
+                Step::Crash(vec![FIRST_PRIMARY]),
+                Step::Detect,
+                start(FIRST_PRIMARY),
+                Step::Settle,
+                Step::CrashAll,
+                Step::LoseFiles(FIRST_PRIMARY),
+                Step::LoseFiles(replica),
+                start(FIRST_PRIMARY),
+                start(replica),
+                Step::Recover,
+                Step::Write(KEYS_PER_WRITE..2 * KEYS_PER_WRITE),
+            ],
+        }
+    }
+
     fn names(&self) -> impl Iterator<Item = Name> + use<> {
         (0..self.servers.len()).map(Name)
+    }
+}
+
+/// A start in a fixed script.
+const fn start(server: Name) -> Step {
+    Step::Start {
+        server,
+        in_mix: Program::Redis,
     }
 }
 
@@ -183,13 +232,17 @@ impl Generator {
         }
     }
 
-    /// Crashes one server or, more often, two. Returns them.
-    fn crash(&mut self) -> Vec<Name> {
+    /// Crashes one server or two. Returns them.
+    fn crash(&mut self, chance_of_two: f64) -> Vec<Name> {
         let mut victims: Vec<Name> = self.script.names().collect();
         if self.rng.random_bool(0.1) {
             victims.retain(|server| *server != FIRST_PRIMARY);
         }
-        victims.truncate(if self.rng.random_bool(0.8) { 2 } else { 1 });
+        victims.truncate(if self.rng.random_bool(chance_of_two) {
+            2
+        } else {
+            1
+        });
         self.add(Step::Crash(victims.clone()));
 
         let mut has_primary_saved = self.persistence(FIRST_PRIMARY) != Persistence::Off;
@@ -218,6 +271,30 @@ impl Generator {
         }
     }
 
+    /// Restarts everything. Under Sentinel, the first primary is then the primary again.
+    fn reboot(&mut self) {
+        // Whether a server has had a full sync, which leaves a snapshot, depends on its program.
+        for server in self.script.names() {
+            if self.persistence(server).has_save_points() {
+                self.add(Step::Save(server));
+            }
+        }
+        self.add(Step::CrashAll);
+
+        // A cluster keeps its roles, and they can differ between the deployments. So all of its disks must be alike.
+        let is_cache = matches!(self.script.mode, Mode::Cluster(_))
+            && self.script.servers.contains(&Persistence::Off);
+        let mut servers: Vec<Name> = self.script.names().collect();
+        servers.shuffle(&mut self.rng);
+        for server in servers {
+            if is_cache || self.persistence(server) == Persistence::Off {
+                self.add(Step::LoseFiles(server));
+            }
+            self.start(server);
+        }
+        self.add(Step::Recover);
+    }
+
     fn start(&mut self, server: Name) {
         let in_mix = match self.persistence(server) {
             Persistence::Off => Program::Redis,
@@ -227,6 +304,9 @@ impl Generator {
     }
 
     fn write(&mut self) {
+        if self.stays_empty {
+            return self.add(Step::Settle);
+        }
         let first = self.key_count;
         self.key_count += KEYS_PER_WRITE;
         self.add(Step::Write(first..self.key_count));
@@ -264,6 +344,7 @@ impl fmt::Display for Step {
             Self::Watch => write!(f, "the watcher starts"),
             Self::Replicate => write!(f, "the other servers follow {FIRST_PRIMARY}"),
             Self::Write(numbers) => write!(f, "the primary gets the keys {numbers:?}"),
+            Self::Settle => write!(f, "all agree on the roles"),
             Self::Save(server) => write!(f, "{server}: SAVE"),
             Self::SaveSlowly(server, command) => write!(f, "{server}: a slow {command}"),
             Self::Crash(servers) => {
@@ -272,6 +353,11 @@ impl fmt::Display for Step {
             }
             Self::LoseFiles(server) => write!(f, "{server} loses its files"),
             Self::Detect => write!(f, "the watcher notices that {FIRST_PRIMARY} is down"),
+            Self::CrashAll => write!(
+                f,
+                "everything crashes, and the servers get their first configuration"
+            ),
+            Self::Recover => write!(f, "the watcher starts again, and finds the primary"),
         }
     }
 }

@@ -49,6 +49,14 @@ impl Watcher for Sentinel {
              sentinel down-after-milliseconds db {DOWN_AFTER_MS}\n\
              sentinel failover-timeout db {FAILOVER_TIMEOUT_MS}\n"
         ))?;
+        self.restart()
+    }
+
+    fn crash(&mut self) -> Result<()> {
+        self.node.kill()
+    }
+
+    fn restart(&mut self) -> Result<()> {
         self.node.start_sentinel(self.program)?;
         self.node.ask(SET_TIMERS).map(drop)
     }

@@ -18,6 +18,12 @@ pub(super) trait Watcher {
     /// Starts its processes, and tells them of the primary.
     fn start(&mut self, primary: &Node) -> Result<()>;
 
+    /// Kills its processes.
+    fn crash(&mut self) -> Result<()>;
+
+    /// Starts its processes again, with the state that they have saved.
+    fn restart(&mut self) -> Result<()>;
+
     /// Makes `replica` follow `primary`, also after a restart.
     fn attach(&self, replica: &Node, primary: &Node) -> Result<()>;
 
