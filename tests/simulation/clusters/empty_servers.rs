@@ -79,6 +79,18 @@ fn a_cache_recovers_when_everything_restarts_in_its_first_role() {
 }
 
 #[test]
+fn two_empty_servers_that_follow_each_other_get_a_primary() {
+    run_more(1, 40, &|cluster| {
+        let group = FailedOver::new(cluster, 2)?;
+        // It counts as down only after 21 seconds. By then, the first server is too stale.
+        cluster.kill(group.successor, CrashKind::Process);
+        cluster.start(group.successor);
+        let monitored = &group.monitored;
+        monitored.await_primary(cluster, MINUTE, &|server| server == group.first)
+    });
+}
+
+#[test]
 fn the_wait_ends_as_soon_as_the_last_server_answers_and_is_empty() {
     run_more(1, 40, &|cluster| {
         let group = FailedOver::new(cluster, 2)?;

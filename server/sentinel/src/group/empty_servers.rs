@@ -4,7 +4,7 @@
 //! An empty replica is promoted only if every other server answers and has no keys. An operator overrules that with
 //! REPLICAOF NO ONE on the replica, followed by SENTINEL FAILOVER.
 //!
-//! A replica with the data of another server is treated in the same way.
+//! A replica with stale data, or those of another server, is treated in the same way.
 
 use super::{Group, Replica};
 use crate::ids::{ReplicaId, ServerId};

@@ -73,10 +73,16 @@ impl Group {
         let mut candidates = Vec::new();
         let mut passed_over = Vec::new();
         for (&id, replica) in &self.replicas {
-            let has_copy = self.has_copy_on(replica, self.is_with_primary(replica, state));
-            let obstacle = match selector.obstacle(self, replica) {
+            let own_obstacle = selector.obstacle(self, replica);
+            let has_copy = own_obstacle != Some(Obstacle::Stale)
+                && self.has_copy_on(replica, self.is_with_primary(replica, state));
+            let obstacle = match own_obstacle {
                 _ if !replica.node.is_connected(state) => Some(Obstacle::Silent),
                 None if !has_copy => self.obstacle_without_copy(id, occasion, state),
+                // Old data are no worse than none.
+                Some(Obstacle::Stale) => self
+                    .obstacle_without_copy(id, occasion, state)
+                    .and(own_obstacle),
                 obstacle => obstacle,
             };
             match obstacle {
@@ -89,7 +95,7 @@ impl Group {
         Selection { best, passed_over }
     }
 
-    /// Applies the rule for empty servers to a replica that has no copy of the data.
+    /// Applies the rule for empty servers to a replica that has no recent copy of the data.
     fn obstacle_without_copy(
         &self,
         id: ReplicaId,
