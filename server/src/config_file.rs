@@ -32,6 +32,18 @@ pub(crate) struct Loaded {
     pub(crate) files_read: Vec<PathBuf>,
     /// The directives that a test server has left out of its files.
     pub(crate) dropped: Vec<&'static str>,
+    /// The lines that the caller of [`load_into`] handles itself, in the order in which they apply.
+    pub(crate) taken: Vec<TakenLine>,
+}
+
+/// A line of the configuration that is no directive of a server.
+#[derive(Debug)]
+pub(crate) struct TakenLine {
+    /// Its number in its file, from 1.
+    pub(crate) number: usize,
+    pub(crate) text: Vec<u8>,
+    /// `None` for the main file, standard input and the options.
+    pub(crate) included_file: Option<String>,
 }
 
 /// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says. Directives
@@ -47,7 +59,7 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
     };
     backends.register(&mut config)?;
     let commands = command_table(backends);
-    load_into(config, sources, commands.catalog(), commands, &mut |_| {})
+    load_into(config, sources, commands.catalog(), commands, |_| false)
 }
 
 fn command_table(backends: &Backends) -> CommandTable {
@@ -70,6 +82,8 @@ pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<Strin
         commands,
         read: Vec::new(),
         dropped: None,
+        takes: |_| false,
+        taken: Vec::new(),
     };
 
     let start = std::env::current_dir()?;
@@ -88,13 +102,13 @@ pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<Strin
 }
 
 /// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against
-/// `commands`. `take` gets all lines first, and blanks those that it handles itself.
+/// `commands`. The lines for which `takes` holds are left to the caller.
 pub(crate) fn load_into(
     mut config: Config,
     sources: &Sources,
     catalog: Catalog,
     commands: CommandTable,
-    take: &mut dyn FnMut(&mut Vec<u8>),
+    takes: fn(&[u8]) -> bool,
 ) -> Result<Loaded> {
     let file = sources.file.as_deref().map(std::path::absolute);
     let file = file.transpose()?;
@@ -103,6 +117,8 @@ pub(crate) fn load_into(
         commands,
         read: Vec::new(),
         dropped: sources.is_test_server.then(Vec::new),
+        takes,
+        taken: Vec::new(),
     };
 
     let mut lines = match &file {
@@ -118,8 +134,7 @@ pub(crate) fn load_into(
         lines.extend(source.filtered(input));
     }
 
-    let mut lines = text::with_options(&lines, &sources.options);
-    take(&mut lines);
+    let lines = text::with_options(&lines, &sources.options);
     config
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
@@ -139,6 +154,7 @@ pub(crate) fn load_into(
         file,
         files_read: paths.map(PathBuf::from).collect(),
         dropped: source.dropped.unwrap_or_default(),
+        taken: source.taken,
     })
 }
 
@@ -210,6 +226,9 @@ struct SourceFiles {
     read: Vec<(Vec<u8>, Vec<u8>)>,
     /// For a test server, the directives that it has left out so far.
     dropped: Option<Vec<&'static str>>,
+    /// Whether a line goes into `taken`.
+    takes: fn(&[u8]) -> bool,
+    taken: Vec<TakenLine>,
 }
 
 impl SourceFiles {
@@ -254,6 +273,18 @@ impl ConfigSource for SourceFiles {
 
     fn check_user(&self, words: &[&[u8]]) -> Result<(), String> {
         dovetail_acl::check_user(words, &self.catalog).map_err(|error| error.to_string())
+    }
+
+    fn take_line(&mut self, number: usize, line: &[u8], included_file: Option<&[u8]>) -> bool {
+        let is_taken = (self.takes)(line);
+        if is_taken {
+            self.taken.push(TakenLine {
+                number,
+                text: line.to_vec(),
+                included_file: included_file.map(|path| String::from_utf8_lossy(path).into_owned()),
+            });
+        }
+        is_taken
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::assemble::{Settings, identity};
 use crate::backends::Backends;
-use crate::config_file::{self, Loaded};
+use crate::config_file::{self, Loaded, TakenLine};
 use crate::container;
 use crate::event_loop::EventLoop;
 use crate::host::{resolve, signals};
@@ -17,13 +17,15 @@ use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
 use dovetail_command::CommandTable;
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, text};
+use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, invisible};
 use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
-    Config as SentinelConfig, ScriptEnd, Sentinel, SentinelHost, SentinelOptions, catalog,
+    Config as SentinelConfig, Included, LineError, ScriptEnd, Sentinel, SentinelHost,
+    SentinelOptions, catalog,
 };
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -38,11 +40,18 @@ const SIMULATED_FAILURE: i32 = 99;
 const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Remove this setting, and let \
     clients log in with AUTH.";
 
+/// What the `sentinel` lines of all files say.
+#[derive(Debug)]
+pub(crate) struct Directives {
+    config: SentinelConfig,
+    included: Included,
+}
+
 /// Reads the configuration of a sentinel: the `sentinel` directives, and the ordinary server directives.
 ///
 /// # Errors
 /// With the full text for standard error.
-pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, SentinelConfig)> {
+pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Directives)> {
     let mut config = Config::default();
     backends.register(&mut config)?;
     config.network.port = DEFAULT_PORT;
@@ -50,33 +59,59 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
     config.network.protected_mode = false;
     config.set_derived("protected-mode", !container::is_inside());
 
-    let mut all_lines = Vec::new();
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
-    let mut loaded = config_file::load_into(config, sources, catalog(), commands, &mut |lines| {
-        all_lines.clone_from(lines);
-        blank_sentinel_lines(lines);
-    })?;
+    let mut loaded = config_file::load_into(
+        config,
+        sources,
+        catalog(),
+        commands,
+        SentinelConfig::is_ours,
+    )?;
     backends.resolve_parameters(&mut loaded.config)?;
 
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
-    let sentinel_config = SentinelConfig::read(&all_lines, &mut is_executable)
-        .map_err(|error| anyhow!("{FATAL_HEADLINE}\n{error}"))?;
+    let directives = read_directives(&loaded.taken)?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
         bail!("{FATAL_HEADLINE}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
     }
-    Ok((loaded, sentinel_config))
+    Ok((loaded, directives))
 }
 
-/// Replaces the `sentinel` directives by empty lines, so that the others keep their line numbers.
-fn blank_sentinel_lines(lines: &mut Vec<u8>) {
-    let mut rest = Vec::with_capacity(lines.len());
-    for (_, line) in text::lines(lines) {
-        if !SentinelConfig::is_ours(line) {
-            rest.extend_from_slice(line);
+fn read_directives(lines: &[TakenLine]) -> Result<Directives> {
+    // After a failover, the main file has a `monitor` line with the new address. It replaces the included one.
+    let monitored: BTreeSet<_> = lines
+        .iter()
+        .filter(|line| line.included_file.is_none())
+        .filter_map(|line| SentinelConfig::monitored_by(&line.text))
+        .collect();
+
+    let mut included = Included::default();
+    let mut texts: Vec<&[u8]> = Vec::new();
+    for line in lines {
+        let is_included = line.included_file.is_some();
+        if is_included {
+            included.add(&line.text);
         }
-        rest.push(b'\n');
+        let name = SentinelConfig::monitored_by(&line.text);
+        let is_replaced = is_included && name.is_some_and(|name| monitored.contains(&name));
+        texts.push(if is_replaced { b"" } else { &line.text });
     }
-    *lines = rest;
+
+    match SentinelConfig::read(&texts.join(&b'\n'), &mut is_executable) {
+        Ok(config) => Ok(Directives { config, included }),
+        Err(error) => Err(refusal(&lines[error.number - 1], error)),
+    }
+}
+
+/// The full text for standard error about a refused `line`.
+fn refusal(line: &TakenLine, mut error: LineError) -> anyhow::Error {
+    error.number = line.number;
+    let mut parts = vec![FATAL_HEADLINE.to_owned(), error.to_string()];
+    parts.extend(invisible::advice(&line.text).map(|advice| advice + "."));
+    if let Some(file) = &line.included_file {
+        parts.push(format!("(in the file {file})"));
+    }
+    anyhow!(parts.join("\n"))
 }
 
 fn is_executable(path: &str) -> bool {
@@ -98,7 +133,7 @@ fn check_file(file: &Path) -> Result<()> {
 /// Creates a sentinel and its event loop, and opens the listeners. An error is the line for the log.
 pub(crate) fn assemble(
     settings: Settings,
-    sentinel_config: SentinelConfig,
+    directives: Directives,
     pollers: &'static [PollerEntry],
 ) -> Result<(Sentinel, EventLoop)> {
     let config = settings.config;
@@ -116,6 +151,7 @@ pub(crate) fn assemble(
         log,
         resolver: Resolver::new(event_loop.sockets.waker()),
         file,
+        included: directives.included,
         config: config.clone(),
         has_new_level: false,
         scripts: Vec::new(),
@@ -124,7 +160,7 @@ pub(crate) fn assemble(
 
     let parts = SentinelOptions {
         host: Box::new(process),
-        config: sentinel_config,
+        config: directives.config,
         seed: entropy::seed()?,
         server: config,
         identity,
@@ -139,6 +175,7 @@ struct HostProcess {
     log: Log,
     resolver: Resolver,
     file: PathBuf,
+    included: Included,
     config: Config,
     /// Set once a client has changed the log level, so that saving the configuration file also writes `loglevel`.
     has_new_level: bool,
@@ -203,10 +240,11 @@ impl SentinelHost for HostProcess {
 
     fn save(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
         let done = config_file::rewrite(&self.file, &mut |old| {
+            let new = self.included.edit(old, edit);
             if self.has_new_level {
-                self.config.rewrite_directive("loglevel", &edit(old))
+                self.config.rewrite_directive("loglevel", &new)
             } else {
-                edit(old)
+                new
             }
         });
         done.map_err(config_file::host_error)
@@ -263,17 +301,5 @@ impl SentinelHost for HostProcess {
 
     fn crash(&mut self) {
         std::process::exit(SIMULATED_FAILURE);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sentinel_directives_are_blanked_and_line_numbers_stay() {
-        let mut lines = b"port 1\nsentinel monitor a 127.0.0.1 1 1\nhz 5".to_vec();
-        blank_sentinel_lines(&mut lines);
-        assert_eq!(lines, b"port 1\n\nhz 5\n");
     }
 }

@@ -25,7 +25,6 @@ use dovetail_backends::sys::signal;
 use dovetail_config::{Config, FATAL_HEADLINE, Text, TlsAuthClients};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::shell_word;
-use dovetail_sentinel::Config as SentinelConfig;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::IpAddr;
@@ -72,15 +71,9 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         }
         Invocation::Sentinel(mut sources) => {
             let test = TestProcess::prepare(&mut sources, Kind::Sentinel)?;
-            let (loaded, sentinel_config) = sentinel::load(&sources, &backends)?;
+            let (loaded, directives) = sentinel::load(&sources, &backends)?;
             serve(&sources, loaded, test.as_ref(), |settings, launcher| {
-                run_sentinel(
-                    settings,
-                    launcher,
-                    test.as_ref(),
-                    sentinel_config,
-                    &backends,
-                )
+                run_sentinel(settings, launcher, test.as_ref(), directives, &backends)
             })
         }
     });
@@ -306,7 +299,7 @@ fn run_sentinel(
     mut settings: Settings,
     launcher: &Launcher,
     test: Option<&TestProcess>,
-    sentinel_config: SentinelConfig,
+    directives: sentinel::Directives,
     backends: &Backends,
 ) -> Result<()> {
     let config = &mut settings.config;
@@ -325,7 +318,7 @@ fn run_sentinel(
     process::reserve_descriptors(config, log)?;
     let config = &settings.config;
     let (mut sentinel, event_loop) =
-        sentinel::assemble(settings.clone(), sentinel_config, backends.pollers())?;
+        sentinel::assemble(settings.clone(), directives, backends.pollers())?;
     signal::install(&event_loop.sockets.waker())?;
     let _pid_file = PidFile::write(config, log);
     introduce(config, "sentinel", log);

@@ -85,6 +85,74 @@ fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Re
     Ok(())
 }
 
+/// Stops a sentinel, and starts it from the file that it has left.
+fn restarted(mut sentinel: Server) -> Result<Server> {
+    let port = sentinel.port();
+    sentinel.send_kill()?;
+    sentinel.wait_exit()?;
+    restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)
+}
+
+#[test]
+fn included_lines_are_not_copied_and_changes_outrank_them() -> Result<()> {
+    let folder = TempDir::new()?;
+    let local = folder.path().join("local.conf");
+    let write_local = |timeout: u32| {
+        let settings =
+            format!("sentinel auth-pass a sesame\nsentinel failover-timeout a {timeout}");
+        fs::write(
+            &local,
+            format!("{MONITOR}\n{settings}\nsentinel parallel-syncs a 2\n"),
+        )
+    };
+    write_local(1000)?;
+    let main = format!("sentinel parallel-syncs a 9\ninclude {}\n", local.display());
+    let sentinel = start_sentinel(Make::Dovetail, &main)?;
+    let settings = |sentinel: &Server| -> Result<[String; 3]> {
+        let primary = sentinel.client()?.say("SENTINEL MASTER a")?;
+        let names = ["quorum", "parallel-syncs", "failover-timeout"];
+        Ok(names.map(|name| field(&primary, name).unwrap_or_default()))
+    };
+    let sentinel = restarted(sentinel)?;
+    ensure!(settings(&sentinel)? == ["1", "2", "1000"]);
+
+    let change = "SENTINEL SET a quorum 3 parallel-syncs 4";
+    sentinel.client()?.expect(change, "+OK\r\n")?;
+    write_local(2000)?;
+    let sentinel = restarted(sentinel)?;
+    ensure!(settings(&sentinel)? == ["3", "4", "2000"]);
+    let file = fs::read_to_string(sentinel.dir().join("server.conf"))?;
+    ensure!(!file.contains("sesame"), "{file}");
+    Ok(())
+}
+
+#[test]
+fn a_bad_line_of_an_included_file_is_named_with_its_file_and_its_cause() -> Result<()> {
+    let folder = TempDir::new()?;
+    let local = folder.path().join("local.conf");
+    fs::write(&local, "\n\nsentinel auth-pass a\u{a0}sesame\n")?;
+    let main = format!("{MONITOR}\ninclude {}\n", local.display());
+    let launch = Launch::bare(&Make::Dovetail.program()?).config(&main);
+    let mut sentinel = launch.flag("sentinel").spawn(free_port()?)?;
+    ensure!(sentinel.wait_exit()? == 1);
+    let log = sentinel.log();
+    for part in ["at line 3\n", "local.conf)", "a no-break space"] {
+        ensure!(log.contains(part) && !log.contains("sesame"), "{log}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_file_with_a_byte_order_mark_survives_its_rewrite() -> Result<()> {
+    let sentinel = start_sentinel(Make::Dovetail, &format!("\u{feff}{MONITOR}\r\n"))?;
+    let primary = restarted(sentinel)?.client()?.say("SENTINEL MASTER a")?;
+    ensure!(
+        field(&primary, "port").as_deref() == Some("1"),
+        "{primary:?}"
+    );
+    Ok(())
+}
+
 #[test]
 fn a_sentinel_does_not_start_without_a_configuration_file() -> Result<()> {
     let launch = Launch::bare(&Make::Dovetail.program()?).flag("sentinel");

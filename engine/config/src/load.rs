@@ -73,6 +73,12 @@ pub trait ConfigSource {
     /// # Errors
     /// The reason, without any password.
     fn check_user(&self, argv: &[&[u8]]) -> Result<(), String>;
+
+    /// Offers a line to a program that has directives of its own, as a sentinel does. Returns whether the program has
+    /// taken it. `included_file` is `None` for a line of the main text.
+    fn take_line(&mut self, _number: usize, _line: &[u8], _included_file: Option<&[u8]>) -> bool {
+        false
+    }
 }
 
 /// Why the configuration cannot be loaded. `Display` prints the full text for standard error.
@@ -295,7 +301,7 @@ impl Config {
             errors: Vec::new(),
             errors_max,
         };
-        loader.apply_text(text);
+        loader.apply_text(text, None);
 
         debug_assert_eq!(loader.depth, 0, "no included file is open");
         let Loader {
@@ -399,11 +405,14 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn apply_text(&mut self, text: &[u8]) {
+    fn apply_text(&mut self, text: &[u8], included_file: Option<&[u8]>) {
         for (number, line) in text::lines(text).filter(|(_, line)| !text::is_blank_or_comment(line))
         {
             if self.errors.len() >= self.errors_max {
                 return;
+            }
+            if self.source.take_line(number, line, included_file) {
+                continue;
             }
             if let Err(error) = self.apply_line(number, line) {
                 self.errors.push(error);
@@ -514,7 +523,7 @@ impl Loader<'_> {
         self.depth += 1;
         for path in files {
             match self.source.read(&path) {
-                Ok(text) => self.apply_text(&text),
+                Ok(text) => self.apply_text(&text, Some(&path)),
                 Err(reason) => self.errors.push(LoadError::Open { path, reason }),
             }
         }

@@ -52,6 +52,6 @@ mod timers;
 mod watched_primary;
 
 pub use commands::catalog;
-pub use config::{Config, LineError};
+pub use config::{Config, Included, LineError};
 pub use host::{ScriptEnd, SentinelHost};
 pub use sentinel::{Sentinel, SentinelOptions};

@@ -2,11 +2,13 @@
 //! must survive a restart.
 
 mod file;
+mod included;
 mod read;
 mod settings;
 mod write;
 
 pub(crate) use file::ConfigFile;
+pub use included::Included;
 pub use read::LineError;
 pub(crate) use settings::{Settings, names_script, span, value_args};
 

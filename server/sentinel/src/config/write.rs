@@ -19,12 +19,12 @@ pub(crate) fn edit(old: &[u8], state: &Config) -> Vec<u8> {
     // An empty file has no lines, although `split` yields an empty one.
     for line in old.split(|byte| *byte == b'\n').filter(|_| !old.is_empty()) {
         is_signed |= line == SIGNATURE;
-        if !Config::is_ours(line.trim_ascii_start()) {
+        if !Config::is_ours(text::trim(line)) {
             push(&mut new, line);
             continue;
         }
         // Replace the line by its new version, or drop it if `state` has none with its key.
-        let key = key_of(line);
+        let key = key_of(text::trim(line));
         if let Some(index) = wanted.iter().position(|(wanted, _)| *wanted == key) {
             push(&mut new, &wanted.remove(index).1);
         }
@@ -47,7 +47,7 @@ fn push(text: &mut Vec<u8>, line: &[u8]) {
 
 /// The key that identifies a line: its directive and, for one that can repeat, the arguments that tell its lines
 /// apart.
-fn key_of(line: &[u8]) -> Vec<Vec<u8>> {
+pub(super) fn key_of(line: &[u8]) -> Vec<Vec<u8>> {
     let mut argv = text::split(line).unwrap_or_default();
     if let Some(directive) = argv.get_mut(1) {
         directive.make_ascii_lowercase();
