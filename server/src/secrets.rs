@@ -6,8 +6,10 @@
 
 use crate::container;
 use crate::invocation::{Invocation, Sources};
+use crate::logging::Log;
 use crate::test_server::harmless::is_harmless;
-use dovetail_config::{Kind, text};
+use dovetail_config::{Config, Kind, invisible, text};
+use dovetail_seam::log_event;
 use std::ffi::{OsStr, OsString};
 use std::io::Write as _;
 use std::os::unix::ffi::OsStringExt as _;
@@ -45,6 +47,29 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
     }
     options.append(&mut sources.options);
     sources.options = options;
+}
+
+/// Warns of each secret that begins or ends with an invisible character, as one from `echo` or from a file does. Removing
+/// the character would lock out the clients that read the same secret.
+pub(crate) fn warn_of_invisible_ends(config: &Config, log: &Log) {
+    for row in dovetail_config::all().filter(|row| matches!(row.kind, Kind::Secret)) {
+        let value = row.value(config);
+        let value = String::from_utf8_lossy(&value);
+        let ends = [
+            ("begins", value.chars().next()),
+            ("ends", value.chars().next_back()),
+        ];
+        for (place, char) in ends {
+            if let Some(name) = char.and_then(invisible::name_of) {
+                let line = format!(
+                    "WARNING: the value of {} {place} with {name}, which counts as a part of it. If that is \
+                     a mistake, create the secret again, for example with printf instead of echo",
+                    row.name
+                );
+                log.line(log_event::SECRET_HAS_INVISIBLE_END, &line);
+            }
+        }
+    }
 }
 
 /// If this is a container and `args` have a secret, executes the program again with the arguments in the environment.

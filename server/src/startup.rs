@@ -371,6 +371,7 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     if let Some(warning) = process::backlog_warning(config) {
         log.line(log_event::BACKLOG_LIMITED, &warning);
     }
+    secrets::warn_of_invisible_ends(config, log);
     log_ignored_settings(config, log);
 }
 

@@ -121,6 +121,13 @@ impl State {
         }
         let loaded = settings.is_used().then(|| Credentials::load(settings));
         let credentials = loaded.transpose().map_err(|why| self.refuse(why))?;
+        if let Some(why) = credentials.as_ref().and_then(Credentials::own_refusal) {
+            let line = format!(
+                "TLS: this server would refuse its own certificate from a client, so replicas, sentinels and other \
+                 peers cannot connect with one like it. {why}"
+            );
+            self.log.line(log_event::OWN_CERTIFICATE_REFUSED, &line);
+        }
         self.credentials = credentials.map(Arc::new);
         self.settings = settings.clone();
         self.problem = None;

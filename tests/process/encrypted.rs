@@ -318,6 +318,19 @@ fn a_joined_file_of_authorities_admits_the_clients_of_each(setup: &Setup) -> Res
     Ok(())
 }
 
+fn a_server_warns_if_it_would_refuse_its_own_certificate(setup: &Setup) -> Result<()> {
+    const WARNING: &str = "would refuse its own certificate";
+    let tls = Encrypted::start(setup, |launch| launch)?;
+    ensure!(!tls.server.log().contains(WARNING));
+
+    let certificates = &tls.certificates;
+    certificates.self_sign("server", "localhost")?;
+    let server = certificates.serve(setup.launch(), free_port()?).start()?;
+    let log = server.log();
+    ensure!(log.contains(WARNING) && log.contains("CA:TRUE"), "{log}");
+    Ok(())
+}
+
 fn field_of(client: &mut Client, name: &str) -> Result<String> {
     let info = client.say("INFO tls")?.text();
     let line = info
@@ -384,6 +397,7 @@ each_poller!(
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     switching_pollers_under_encrypted_load_loses_nothing,
     renewed_certificates_are_used_without_a_restart,
+    a_server_warns_if_it_would_refuse_its_own_certificate,
     a_joined_file_of_authorities_admits_the_clients_of_each,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     an_idle_encrypted_connection_needs_little_memory,

@@ -120,6 +120,21 @@ fn acl_save_keeps_the_hash_of_a_password_from_the_environment(setup: &Setup) -> 
     Ok(())
 }
 
+fn a_line_break_stays_in_a_password_and_gets_a_warning(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().env("DOVETAIL_REQUIREPASS", "sesame\n");
+    let server = launch.env("DOVETAIL_MASTERAUTH", PASSWORD).start()?;
+    let mut client = server.client()?;
+    ensure!(client.say("AUTH sesame")?.is_error());
+    ensure!(client.call(&["AUTH", "sesame\n"])?.text() == "OK");
+    let log = server.log();
+    ensure!(log.contains("requirepass ends with a line break"), "{log}");
+    ensure!(
+        !log.contains("sesame") && !log.contains("masterauth"),
+        "{log}"
+    );
+    Ok(())
+}
+
 fn an_empty_variable_does_not_remove_the_password(setup: &Setup) -> Result<()> {
     let launch = setup.launch().env("DOVETAIL_REQUIREPASS", "");
     let server = launch.config("requirepass older\n").start()?;
@@ -174,6 +189,7 @@ one_poller!(
     the_line_of_the_default_user_gets_its_password_from_the_environment,
     a_second_password_does_not_keep_that_from_the_environment_in_the_file,
     acl_save_keeps_the_hash_of_a_password_from_the_environment,
+    a_line_break_stays_in_a_password_and_gets_a_warning,
     an_empty_variable_does_not_remove_the_password,
     a_password_that_the_primary_repeats_is_not_logged,
     a_line_break_in_an_address_forges_no_line,

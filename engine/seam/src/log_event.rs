@@ -99,6 +99,7 @@ log_events! {
     CONFIG_LOADED Notice "config-loaded" "The configuration was loaded.";
     CONFIG_MISSING Warning "config-missing" "No configuration file was given, so the defaults apply.";
     SETTING_IGNORED Notice "setting-ignored" "A setting has no effect.";
+    SECRET_HAS_INVISIBLE_END Warning "secret-has-invisible-end" "A password begins or ends with an invisible character, such as a line break.";
     INITIALIZED Notice "initialized" "The server is initialized and ready to load its data.";
     RESOURCES Notice "resources" "Reports how much memory and CPU the server can use.";
     MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server or slow it down.";
@@ -146,6 +147,7 @@ log_events! {
     HTTP_REFUSED Warning "http-refused" "An HTTP request arrived on the client port. Logged at most once a minute.";
     TLS_REFUSED Warning "tls-refused" "A TLS connection could not be established.";
     CERTIFICATE_WITHOUT_USER Verbose "certificate-without-user" "A client could not be logged in with its certificate.";
+    OWN_CERTIFICATE_REFUSED Warning "own-certificate-refused" "The server would refuse a client that shows the server's own certificate.";
     CERTIFICATES_CHANGED Notice "certificates-changed" "New TLS certificates are in use.";
     CERTIFICATES_REFUSED Warning "certificates-refused" "The new TLS certificates are invalid, so the old ones remain in use.";
     SCRIPT_LINE Notice "script-line" "A message written by a script with `redis.log`. The script chooses the level.";
