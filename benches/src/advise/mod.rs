@@ -118,11 +118,12 @@ pub(crate) fn run(args: &AdviseArgs) -> Result<()> {
 }
 
 fn remote_of(url: &str, tls: &TlsFiles) -> Result<Remote> {
+    let remote = Remote::of_url(url, "DOVETAIL_PASSWORD", tls)?;
     ensure!(
-        *tls == TlsFiles::default() || url.starts_with("rediss://"),
+        *tls == TlsFiles::default() || remote.is_tls,
         "the options for TLS would have no effect: they need a URL that begins with rediss://"
     );
-    Remote::of_url(url, "DOVETAIL_PASSWORD", tls)
+    Ok(remote)
 }
 
 /// Adds what the user can do if the server has refused a command, or its certificate was not accepted.

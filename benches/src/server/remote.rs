@@ -137,7 +137,7 @@ impl Remotes {
 pub(crate) struct Remote {
     host: String,
     port: u16,
-    pub(super) is_tls: bool,
+    pub(crate) is_tls: bool,
     login: Login,
     files: TlsFiles,
 }
