@@ -45,6 +45,8 @@ struct State {
     credentials: Option<Arc<Credentials>>,
     /// Why the certificate files on disk cannot be used. It is stored so that it is logged once, not at every check.
     problem: Option<String>,
+    /// Whether the files that `settings` names were refused at the last look, so that a restart would fail.
+    has_refused_files: bool,
     now: Micros,
     /// The time of the next check for changed certificate files.
     next_check: Micros,
@@ -75,6 +77,7 @@ impl ServerTls {
             settings: Tls::default(),
             credentials: None,
             problem: None,
+            has_refused_files: false,
             now: Micros(0),
             next_check: Micros(0),
             next_failure: Micros(0),
@@ -106,9 +109,12 @@ impl ServerTls {
     }
 
     pub(crate) fn certificates(&self) -> TlsCertificates {
-        let credentials = self.credentials();
-        match credentials {
-            Some(credentials) => credentials.certificates().clone(),
+        let state = lock(&self.state);
+        match &state.credentials {
+            Some(credentials) => TlsCertificates {
+                has_refused_files: state.has_refused_files,
+                ..credentials.certificates().clone()
+            },
             None => TlsCertificates::default(),
         }
     }
@@ -116,10 +122,14 @@ impl ServerTls {
 
 impl State {
     fn apply(&mut self, settings: &Tls) -> Result<(), HostError> {
-        if self.settings == *settings && !self.has_changed_files() {
+        let is_reload = self.settings == *settings;
+        if is_reload && !self.has_changed_files() {
+            self.forget_refusal();
             return Ok(());
         }
         let loaded = settings.is_used().then(|| Credentials::load(settings));
+        // Other settings that are refused never take effect, and their client gets the error.
+        self.has_refused_files |= is_reload && matches!(loaded, Some(Err(_)));
         let credentials = loaded.transpose().map_err(|why| self.refuse(why))?;
         if let Some(why) = credentials.as_ref().and_then(Credentials::own_refusal) {
             let line = format!(
@@ -130,8 +140,13 @@ impl State {
         }
         self.credentials = credentials.map(Arc::new);
         self.settings = settings.clone();
-        self.problem = None;
+        self.forget_refusal();
         Ok(())
+    }
+
+    fn forget_refusal(&mut self) {
+        self.problem = None;
+        self.has_refused_files = false;
     }
 
     /// Logs why certificates cannot be used, unless the reason is the same as last time. Returns it as an error.
@@ -154,6 +169,8 @@ impl State {
     /// Reads the files again if they have changed.
     fn look_for_new_files(&mut self) {
         if !self.has_changed_files() {
+            // The operator may have moved the old files back.
+            self.forget_refusal();
             return;
         }
         let settings = self.settings.clone();

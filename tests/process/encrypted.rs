@@ -283,6 +283,7 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
     tls.ping(Some("client"))?;
     fs::write(tls.certificates.path("server.crt"), "broken")?;
     tls.server.wait_log("the old ones stay in use")?;
+    await_alert(&mut control, true)?;
     ensure!(serial(&mut control)? == second);
     tls.ping(Some("client"))?;
     // Setting the same name again reads the file again.
@@ -296,7 +297,16 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
         .issue("server", &["localhost", "127.0.0.1"], Validity::Valid)?;
     control.expect(&set, "+OK\r\n")?;
     ensure!(serial(&mut control)? != second);
+    await_alert(&mut control, false)?;
     tls.ping(Some("client")).map(drop)
+}
+
+/// Waits until the alert about refused files is raised, or has ended.
+fn await_alert(control: &mut Client, is_raised: bool) -> Result<()> {
+    until("the alert to change", || {
+        let info = control.say("INFO everything")?.text();
+        Ok((info.contains("certificates-refused") == is_raised).then_some(()))
+    })
 }
 
 fn a_joined_file_of_authorities_admits_the_clients_of_each(setup: &Setup) -> Result<()> {

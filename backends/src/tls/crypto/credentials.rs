@@ -109,6 +109,7 @@ impl Credentials {
             server: own.as_ref().and_then(for_info),
             client: outgoing.as_ref().and_then(for_info),
             authority: authorities.first_to_expire(),
+            has_refused_files: false,
         };
 
         let identity = outgoing.or_else(|| own.clone());

@@ -419,6 +419,11 @@ pub(super) fn certificate_expires(view: &CheckInput<'_, '_>) -> Option<String> {
     }
 }
 
+pub(super) fn certificates_refused(view: &CheckInput<'_, '_>) -> Option<String> {
+    let text = "The new files for TLS were refused, so the old certificates stay in use";
+    view.has_refused_certificates.then(|| text.to_owned())
+}
+
 /// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
 /// may be slow, because it waits for a CPU core.
 pub(super) fn slow_commands(view: &CheckInput<'_, '_>) -> Option<String> {

@@ -35,6 +35,7 @@ struct CheckInput<'a, 'c> {
     used_memory: u64,
     /// The earliest expire time of the server's TLS certificates, in unix seconds.
     certificate: Option<u64>,
+    has_refused_certificates: bool,
     /// See `memory::accounting::reason_to_stop_replica`.
     replica_stop: Option<Refusal>,
 }
@@ -42,6 +43,8 @@ struct CheckInput<'a, 'c> {
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
 fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let certificate = earliest_certificate_expiry(ctx);
+    let has_refused_certificates =
+        ctx.config.tls.is_used() && ctx.host.tls_certificates().has_refused_files;
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
     ctx.server.persistence.recheck_copies_set_aside(ctx.config);
@@ -53,6 +56,7 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         before,
         used_memory,
         certificate,
+        has_refused_certificates,
         replica_stop,
     };
 

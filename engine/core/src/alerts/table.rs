@@ -383,6 +383,15 @@ pub(super) static ALERTS: &[Row] = &[
         },
     },
     Row {
+        check: checks::certificates_refused,
+        alert: AlertType {
+            name: "certificates-refused",
+            meaning: "A certificate or key file has changed, and the server [cannot use it](tls.md#renew-a-certificate). \
+                It keeps the old certificates, but would not start again.",
+            remedy: "Correct the file that the log names, or put the old one back.",
+        },
+    },
+    Row {
         check: checks::certificate_expires,
         alert: AlertType {
             name: "certificate-expires",

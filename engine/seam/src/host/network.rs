@@ -24,6 +24,8 @@ pub struct TlsCertificates {
     pub client: Option<Certificate>,
     /// Of the trusted CA certificates, the one that expires first.
     pub authority: Option<Certificate>,
+    /// Whether their files have changed, and the server has refused the new ones.
+    pub has_refused_files: bool,
 }
 
 /// The result of resolving the name of another server.
