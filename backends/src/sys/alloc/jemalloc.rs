@@ -72,14 +72,30 @@ pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8
         // SAFETY: the caller's promise.
         return unsafe { grow_huge_block(at, layout, size) };
     }
-
-    let kept = size.next_multiple_of(PIECE_BYTES);
-    if kept < old && is_returned(old) {
-        // SAFETY: the caller has given up the end of the block. Rust ends the process if a block cannot shrink.
-        unsafe { return_pieces(at.wrapping_add(kept), old - kept) };
+    if size.next_multiple_of(PIECE_BYTES) < old && is_returned(old) {
+        // SAFETY: the caller's promise.
+        return unsafe { shrink_huge_block(at, layout, size) };
     }
     // SAFETY: the caller's promise.
     unsafe { ALLOCATOR.realloc(at, layout, size) }
+}
+
+/// Shrinks a block, and gives its end back to the kernel. Smaller blocks could not reuse those pages.
+///
+/// # Safety
+/// As for [`resize`]. Rounded up to whole pieces, `size` is below that of `layout`.
+#[cold]
+unsafe fn shrink_huge_block(at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    let kept = size.next_multiple_of(PIECE_BYTES);
+    // SAFETY: the caller has given up the end of the block.
+    unsafe { return_pieces(at.wrapping_add(kept), layout.size() - kept) };
+    // SAFETY: the caller's promise.
+    let shrunk = unsafe { ALLOCATOR.realloc(at, layout, size) };
+    if shrunk.is_null() {
+        // A failure would have to leave the block unchanged.
+        std::process::abort();
+    }
+    shrunk
 }
 
 /// Grows a block without having it in memory twice: if it must move, each piece goes back to the kernel once it is copied.
@@ -281,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_block_keeps_its_contents_whether_it_grows_in_place_or_moves() {
+    fn a_huge_block_keeps_its_contents_whether_it_grows_moves_or_shrinks() {
         let layout = |size| Layout::from_size_align(size, 1).unwrap();
         let mut size = HUGE_BYTES + 5;
         let contents = b"0123456".repeat(size.div_ceil(7));
@@ -290,10 +306,15 @@ mod tests {
         // SAFETY: both have at least that many bytes.
         unsafe { std::ptr::copy_nonoverlapping(contents.as_ptr(), at, size) };
 
-        for grown in [HUGE_BYTES + 6, 2 * HUGE_BYTES, 9 * HUGE_BYTES] {
+        for next in [
+            HUGE_BYTES + 6,
+            2 * HUGE_BYTES,
+            9 * HUGE_BYTES,
+            HUGE_BYTES + 5,
+        ] {
             // SAFETY: the block has this layout.
-            at = unsafe { resize(at, layout(size), grown) };
-            size = grown;
+            at = unsafe { resize(at, layout(size), next) };
+            size = next;
             // SAFETY: these bytes were written above.
             let kept = unsafe { std::slice::from_raw_parts(at, HUGE_BYTES + 5) };
             assert!(contents.starts_with(kept), "{size}");

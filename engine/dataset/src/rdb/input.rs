@@ -398,15 +398,15 @@ impl Input<'_> {
     fn compressed_string(&mut self, contents: Contents) -> StepResult<Location> {
         let packed_len = self.length()?;
         let len = self.length()?;
-        if self.may_skip(len, contents) && len <= lzf::longest_expansion(packed_len) {
+        if len > lzf::longest_expansion(packed_len) {
+            return Err(RdbErrorKind::Compression);
+        }
+        if self.may_skip(len, contents) {
             return self.skip(packed_len);
         }
 
-        // Charge the growth to the limit for decompression. An impossible length is not charged: it
-        // fails below as damage.
-        if len <= lzf::longest_expansion(packed_len)
-            && let Some(left) = &mut self.expansion_left
-        {
+        // Charge the growth to the limit for decompression.
+        if let Some(left) = &mut self.expansion_left {
             let expansion = len.saturating_sub(packed_len);
             *left = left
                 .checked_sub(expansion)

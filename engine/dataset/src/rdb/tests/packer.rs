@@ -1,9 +1,9 @@
 //! A snapshot in two steps is the same as in one, wherever its pieces begin and end.
 
 use super::random::tight;
-use super::{Content, file_of, limits, new_store, put, write_store};
+use super::{Content, file_by_hand, file_of, limits, load_bytes, new_store, put, write_store};
 use crate::rdb::dump::{FooterCheck, dump, restore};
-use crate::rdb::{Compression, FilePacker, WriteChecksum, WriteOptions, Writer};
+use crate::rdb::{Compression, FilePacker, RdbErrorKind, WriteChecksum, WriteOptions, Writer};
 use crate::value::Value;
 use dovetail_memory::Store;
 use dovetail_seam::save_file::{Packer, RawData};
@@ -114,4 +114,12 @@ fn a_string_is_decompressed_across_the_ends_of_the_read_buffer() {
     let restored = restore(&payload, limits(), FooterCheck::STRICT).unwrap();
     restored.put(|tag, body| copy.insert_new(1, b"k", tag, body, None));
     assert!(dump(copy.sample(0).unwrap(), Compression::Off) == dump(entry, Compression::Off));
+}
+
+#[test]
+fn an_impossible_length_is_refused_before_anything_is_decompressed() {
+    // The key announces 1 MB that would expand to 1 TB. The file ends there, so reading on would find it truncated.
+    let key = b"\0\x01k\xc3\x80\0\x10\0\0\x81\0\0\x01\0\0\0\0\0";
+    let error = load_bytes(&file_by_hand(b"REDIS0010", key)).unwrap_err();
+    assert_eq!(error.reason, RdbErrorKind::Compression);
 }

@@ -36,7 +36,7 @@ pub(super) fn save(
     // The length of the text precedes it, so a first pass counts the bytes and a second writes them.
     let Position(offset, counted) = from;
     let mut text = Vec::new();
-    let next = print_part(root, offset, &mut text);
+    let next = print_part(&mut Walk::from(root, offset), &mut text);
     match (counted, next) {
         (WRITING, _) => {
             out.text_part(&text);
@@ -52,24 +52,23 @@ pub(super) fn save(
 
 /// Passes the whole text to `take`, part by part.
 fn print_in_parts(root: &Large, take: &mut dyn FnMut(&[u8])) {
+    let mut walk = Walk::from(root, 0);
     let mut text = Vec::new();
-    let mut next = Some(0);
-    while let Some(offset) = next {
+    while !walk.is_finished() {
         text.clear();
-        next = print_part(root, offset, &mut text);
+        print_part(&mut walk, &mut text);
         take(&text);
     }
 }
 
-/// Prints the part of the text that begins at `offset`, and returns the offset of the next part.
-fn print_part(root: &Large, offset: usize, out: &mut Vec<u8>) -> Option<usize> {
+/// Prints the next part of the text, and returns the offset of the one after it.
+fn print_part(walk: &mut Walk<'_>, out: &mut Vec<u8>) -> Option<usize> {
     let delimiters = |large: &Large| {
         large
             .container()
             .map_or([b'"'; 2], |container| text::brackets(container.has_names))
     };
 
-    let mut walk = Walk::from(root, offset);
     while out.len() < PART_BYTES {
         let token = walk.next()?;
         if let Token::Open { position: 1.., .. } | Token::Entries { position: 1.., .. } = token {
