@@ -181,12 +181,22 @@ impl Config {
         match directive {
             "config-epoch" => primary.config_epoch = read_epoch(values[0])?,
             "leader-epoch" => primary.leader_epoch = read_epoch(values[0])?,
-            "known-replica" | "known-slave" => primary.replicas.push(address()?),
+            "known-replica" | "known-slave" => primary.add_replica(address()?),
             "known-sentinel" if !is_id(values[2]) => return Err(UNKNOWN),
             "known-sentinel" => primary.peers.push((text(values[2]), address()?)),
             _ => primary.settings.set(directive, values)?,
         }
         Ok(())
+    }
+}
+
+impl PrimaryConfig {
+    /// An included file is never rewritten, so it may repeat a replica, or name one that has become the primary. The sentinel
+    /// would make that primary a replica of itself.
+    fn add_replica(&mut self, address: Address) {
+        if address != self.address && !self.replicas.contains(&address) {
+            self.replicas.push(address);
+        }
     }
 }
 
@@ -257,6 +267,19 @@ mod tests {
         assert_eq!(primary.address.to_string(), "primary.example 6379");
         assert_eq!(primary.settings.down_after.as_millis(), 5);
         assert_eq!((primary.replicas.len(), primary.peers.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_replica_counts_once_and_is_never_the_primary() {
+        let config = read(
+            "sentinel known-replica a 10.0.0.2 1\n\
+             sentinel known-slave a 10.0.0.3 1\n\
+             sentinel monitor a 10.0.0.2 1 2\n\
+             sentinel known-replica a 10.0.0.3 1\n",
+        )
+        .unwrap();
+        let replica = Address::read(b"10.0.0.3", b"1").unwrap();
+        assert_eq!(config.watched[0].replicas, [replica]);
     }
 
     #[test]
