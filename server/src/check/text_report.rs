@@ -6,10 +6,10 @@ use super::log::Log;
 use super::report::{Checked, Damage, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
 use dovetail_aof::AofError;
+use dovetail_backends::sys::clock::local_time;
 use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 
@@ -455,13 +455,11 @@ pub(crate) fn seconds_of(text: &[u8]) -> Option<i64> {
 
 /// Unix seconds as a local date and time.
 pub(crate) fn date_text(unix_secs: i64) -> String {
-    match Timestamp::from_second(unix_secs) {
-        Ok(time) if unix_secs >= 0 => {
-            let local = time.to_zoned_datetime(TimeZone::system());
-            local.strftime("%F %T %:z").to_string()
-        }
-        _ => "no date".to_owned(),
+    if unix_secs < 0 || Timestamp::from_second(unix_secs).is_err() {
+        return "no date".to_owned();
     }
+    let local = local_time(unix_secs.cast_unsigned());
+    format!("{} {} {}", local.date(), local.time_of_day(), local.zone())
 }
 
 struct Table {

@@ -290,6 +290,21 @@ fn the_timestamps_of_a_clock_that_was_ahead_do_not_end_a_restore() -> Result<()>
 }
 
 #[test]
+fn a_local_time_is_in_the_zone_of_the_servers_log() -> Result<()> {
+    let (history, _) = History::counting()?;
+    let dir = TempDir::new()?;
+    let mut command = Command::new(checker()?);
+    // This zone has no rules for daylight saving time, so the C library supplies them.
+    command.env("TZ", "CET-1CEST");
+    command.arg("--restore").arg(history.dir.path());
+    command.args(["--to", "1970-01-01 01:00:12"]);
+    let (said, _) = run_any(command.arg(dir.path().join("restored")), b"")?;
+    let expected = "Restored 1970-01-01 01:00:12 +01:00";
+    ensure!(said.contains(expected), "{said}");
+    Ok(())
+}
+
+#[test]
 fn the_printed_commands_keep_a_name_in_one_word() -> Result<()> {
     let (history, _) = History::counting()?;
     let dir = TempDir::new()?;

@@ -1,10 +1,11 @@
 //! Parses the time of `--to`.
 
-use anyhow::{Context as _, Result};
-use jiff::civil::DateTime;
+use anyhow::{Context as _, Result, bail};
+use dovetail_backends::sys::clock::local_time;
 use jiff::fmt::strtime::BrokenDownTime;
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::Offset;
 
+const DAY_SECS: i64 = 24 * 3600;
 /// The length of a unix time in milliseconds, from 2001 to 2286.
 const UNIX_MS_DIGITS: usize = 13;
 /// The forms of a date and time. A zone may follow each of them.
@@ -25,11 +26,13 @@ const FORMATS: [&str; 9] = [
 
 /// Parses a unix time, or a date and time such as `2027-01-01 14:02`, into unix seconds. Fractions of a second are dropped.
 pub(super) fn parse(text: &str) -> Result<i64> {
-    parse_in_zone(text.trim(), &TimeZone::system())
+    // The zone comes from the C library, like that of the server's log. jiff takes some values of `TZ` for UTC.
+    let offset_at = |time: i64| i64::from(local_time(time.max(0).cast_unsigned()).offset_secs);
+    parse_in_zone(text.trim(), offset_at)
 }
 
-/// `local` is the zone of a time that names none.
-fn parse_in_zone(text: &str, local: &TimeZone) -> Result<i64> {
+/// `offset_at` says how far the local zone is ahead of UTC at a unix time.
+fn parse_in_zone(text: &str, offset_at: impl Fn(i64) -> i64) -> Result<i64> {
     if let Some(unix_secs) = unix_time(text) {
         return Ok(unix_secs);
     }
@@ -40,14 +43,21 @@ fn parse_in_zone(text: &str, local: &TimeZone) -> Result<i64> {
              as unix seconds, or as 'latest'"
         )
     })?;
+    if let Some(offset) = offset {
+        return Ok(on_clock - i64::from(offset.seconds()));
+    }
 
     // When daylight saving time begins or ends, the clock skips an hour or shows it twice.
-    let zone = offset.map_or_else(|| local.clone(), TimeZone::fixed);
-    let time = zone.to_ambiguous_timestamp(on_clock).unambiguous().ok();
-    let time = time.with_context(|| {
-        format!("the clocks changed around '{text}'. Add the zone, such as +01:00")
-    })?;
-    Ok(time.as_second())
+    let mut times = vec![
+        on_clock - offset_at(on_clock - DAY_SECS),
+        on_clock - offset_at(on_clock + DAY_SECS),
+    ];
+    times.dedup();
+    times.retain(|time| time + offset_at(*time) == on_clock);
+    match times[..] {
+        [time] => Ok(time),
+        _ => bail!("the clocks changed around '{text}'. Add the zone, such as +01:00"),
+    }
 }
 
 /// Seconds as `date +%s` or `MONITOR` prints them, or milliseconds as in the ID of a stream entry.
@@ -63,8 +73,8 @@ fn unix_time(text: &str) -> Option<i64> {
     is_number.then_some(seconds.into())
 }
 
-/// The time on the clock, and the offset of its zone if `text` names one. `None` if `text` has another format.
-fn date_time(format: &str, text: &str) -> Option<(DateTime, Option<Offset>)> {
+/// The unix time that `text` would mean in UTC, and the offset of its zone if it names one. `None` if `text` has another format.
+fn date_time(format: &str, text: &str) -> Option<(i64, Option<Offset>)> {
     let (fields, len) = BrokenDownTime::parse_prefix(format, text).ok()?;
     // A year of two digits is no year of a history, and may be a day.
     let on_clock = fields.to_datetime().ok().filter(|it| it.year() >= 1969)?;
@@ -73,7 +83,8 @@ fn date_time(format: &str, text: &str) -> Option<(DateTime, Option<Offset>)> {
         "Z" | "UTC" | "GMT" => Some(Offset::UTC),
         zone => Some(offset_of(zone)?),
     };
-    Some((on_clock, offset))
+    let in_utc = Offset::UTC.to_timestamp(on_clock).ok()?;
+    Some((in_utc.as_second(), offset))
 }
 
 /// Parses `+0100`, `+01:00` or `+01`.
@@ -87,10 +98,13 @@ mod tests {
     use super::*;
     use dovetail_base::rng::Rng;
     use jiff::Timestamp;
+    use jiff::tz::TimeZone;
 
+    /// Central European Time in 2027.
     fn in_berlin(text: &str) -> Option<i64> {
-        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        parse_in_zone(text, &berlin).ok()
+        let summer = 1_806_195_600..1_824_944_400;
+        let offset_at = |time: i64| if summer.contains(&time) { 7200 } else { 3600 };
+        parse_in_zone(text, offset_at).ok()
     }
 
     #[test]
