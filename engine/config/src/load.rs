@@ -191,7 +191,8 @@ fn redacted(line: &[u8], reason: &ConfigError) -> String {
     if matches!(row.kind, Kind::Secret) {
         return text::first_words(&line, 1);
     }
-    if row.may_hold_secret() {
+    // An invisible character may join this line to one with a password, as a byte order mark does after `cat`.
+    if row.may_hold_secret() || invisible::advice(line.as_bytes()).is_some() {
         return text::first_words(&line, 2);
     }
 

@@ -54,7 +54,7 @@ fn an_error_names_the_character_that_nobody_sees() {
         ("timeout\u{a0}300".into(), "a no-break space (U+00A0)"),
         (b"timeout\xa0300".into(), "a no-break space (U+00A0)"),
         ("timeout 300\u{200b}".into(), "U+200B"),
-        ("hz 5\u{feff}timeout 300".into(), "a byte order mark"),
+        ("hz 5\u{feff}requirepass sesame".into(), "a byte order mark"),
         ("timeout \x1b[31m300".into(), "U+001B"),
         ("requirepass\u{a0}sesame".into(), "a no-break space"),
     ] {

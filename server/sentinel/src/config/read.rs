@@ -6,6 +6,7 @@ use super::{
 };
 use crate::address::{Address, read_host};
 use crate::timers::Timers;
+use dovetail_config::invisible;
 use dovetail_config::text::{first_words, lines, split};
 use std::fmt;
 
@@ -33,6 +34,8 @@ impl std::error::Error for LineError {}
 
 /// The text of a refused line. Only a known directive without a password is shown with its values.
 fn redacted(line: &[u8]) -> String {
+    // An invisible character may join this line to one with a password.
+    let may_be_joined = invisible::advice(line).is_some();
     let line = text(line);
     let directive = line.split_ascii_whitespace().nth(1).unwrap_or_default();
     let directive = directive.to_ascii_lowercase();
@@ -43,7 +46,7 @@ fn redacted(line: &[u8]) -> String {
         || directive.starts_with("known-")
         || directive.ends_with("-epoch");
     let is_login = directive.ends_with("-pass") || directive.ends_with("-user");
-    if is_known && !is_login && !line.contains("://") {
+    if is_known && !is_login && !may_be_joined && !line.contains("://") {
         line
     } else {
         first_words(&line, 2)
@@ -290,6 +293,10 @@ mod tests {
             ("sentinel sentinel-pass \"pw", "sentinel sentinel-pass ..."),
             ("sentinel sentinel-pass=pw", "sentinel sentinel-pass..."),
             ("sentinel monitor a b", "sentinel monitor a b"),
+            (
+                "sentinel announce-port 1\u{feff}sentinel sentinel-pass pw",
+                "sentinel announce-port ...",
+            ),
         ] {
             assert_eq!(read(line).unwrap_err().line, shown);
         }
