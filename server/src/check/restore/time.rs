@@ -9,7 +9,7 @@ const DAY_SECS: i64 = 24 * 3600;
 /// The length of a unix time in milliseconds, from 2001 to 2286.
 const UNIX_MS_DIGITS: usize = 13;
 /// The forms of a date and time. A zone may follow each of them.
-const FORMATS: [&str; 9] = [
+const FORMATS: [&str; 10] = [
     // ISO 8601. `date -Ins` and Python's logs write a decimal comma.
     "%F %T%.f",
     "%FT%T%.f",
@@ -19,6 +19,7 @@ const FORMATS: [&str; 9] = [
     "%FT%R",
     // The log of a server.
     "%d %b %Y %T%.f",
+    "%d %b %Y %R",
     // `git log`, and the headers of mail and HTTP.
     "%a %b %d %T %Y",
     "%a, %d %b %Y %T",
@@ -70,7 +71,9 @@ fn unix_time(text: &str) -> Option<i64> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: u32 = seconds.parse().ok()?;
     let is_number = fraction.bytes().all(|byte| byte.is_ascii_digit());
-    is_number.then_some(seconds.into())
+    // `14.02` is a time of day or a date.
+    let is_recent = fraction.is_empty() || seconds >= 1_000_000_000;
+    (is_number && is_recent).then_some(seconds.into())
 }
 
 /// The unix time that `text` would mean in UTC, and the offset of its zone if it names one. `None` if `text` has another format.
@@ -87,9 +90,12 @@ fn date_time(format: &str, text: &str) -> Option<(i64, Option<Offset>)> {
     Some((in_utc.as_second(), offset))
 }
 
-/// Parses `+0100`, `+01:00` or `+01`.
+/// Parses `+0100`, `+01:00`, `+1:00` or `+01`.
 fn offset_of(zone: &str) -> Option<Offset> {
-    let parse = |format| BrokenDownTime::parse(format, zone).ok()?.offset();
+    let (sign, digits) = zone.split_at_checked(1)?;
+    let padding = if digits.find(':') == Some(1) { "0" } else { "" };
+    let zone = [sign, padding, digits].concat();
+    let parse = |format| BrokenDownTime::parse(format, &zone).ok()?.offset();
     parse("%z").or_else(|| parse("%:::z"))
 }
 
@@ -117,6 +123,8 @@ mod tests {
             "2027-01-01T15:02:00.999+01:00",
             "2027-01-01 15:02",
             "2027-1-1 15:02",
+            "1 Jan 2027 15:02",
+            "2027-01-01 19:32 +5:30",
             "2027-01-01T14:02:00Z",
             "2027-01-01 10:32:00 -03:30",
             "2027-01-01 16:02:00 +0200",
@@ -134,6 +142,7 @@ mod tests {
     fn impossible_and_ambiguous_times_are_refused() {
         for text in [
             "14:02",
+            "14.02",
             "2027-01-01",
             "01.02.2027",
             "01-02-27 14:02",
