@@ -10,8 +10,8 @@ use super::zstd::Frames;
 
 /// The size of the read buffers: large enough to save system calls, and small enough for the CPU cache.
 pub(super) const BUFFER_BYTES: usize = 128 * 1024;
-/// How many bytes are examined to recognize a format.
-pub(super) const HEAD_BYTES: usize = 64 * 1024;
+/// How many bytes are examined to recognize a format. They must hold the first rows of a table, even long ones.
+pub(super) const HEAD_BYTES: usize = 1024 * 1024;
 
 /// The decompressed contents of a trace file.
 pub(super) struct Input<'a> {

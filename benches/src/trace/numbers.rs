@@ -91,11 +91,13 @@ fn ensure_no_thousands(cell: &[u8]) -> Result<()> {
 
 /// Fails for a number such as `1.79918E+12`. A spreadsheet saves a number of twelve or more digits like this, so that
 /// different keys or times become the same.
-pub(super) fn ensure_not_rounded(cell: &str) -> Result<()> {
-    let is_short = cell.find("E+").is_some_and(|at| (3..=7).contains(&at));
+#[inline]
+pub(super) fn ensure_not_rounded(cell: &[u8]) -> Result<()> {
+    let is_short = matches!(cell, [shown @ .., b'E', b'+', _, _] if (3..=7).contains(&shown.len()));
     ensure!(
-        !is_short || decimal(cell.as_bytes()).is_none_or(|number| number < 1e11),
-        "a spreadsheet has rounded '{cell}': format its column as text, and import the original again"
+        !is_short || decimal(cell).is_none_or(|number| number < 1e11),
+        "a spreadsheet has rounded '{}': format its column as text, and import the original again",
+        cell.escape_ascii()
     );
     Ok(())
 }
@@ -154,6 +156,7 @@ impl Clock {
     }
 
     fn time_in_other_form(&self, cell: &[u8]) -> Result<u64> {
+        ensure_not_rounded(cell)?;
         if !self.has_decimals {
             ensure_no_thousands(cell)?;
         }
@@ -216,6 +219,7 @@ mod tests {
             ("1799179200 1799179201000", "is not in seconds"),
             ("1799179200000 1799179201", "is not in milliseconds"),
             ("50000000000", "is not in seconds"),
+            ("1.79918E+12", "has rounded"),
             ("999 1.000", "thousands separator"),
             ("2027-01-05", "is not a time"),
         ] {

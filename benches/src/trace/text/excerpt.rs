@@ -41,10 +41,25 @@ impl Row {
         self.cells.iter().any(|cell| is_number(cell))
     }
 
-    fn has_known_names(&self) -> bool {
-        let is_known = |cell: &String| is_among(KEY_NAMES, cell) || is_among(SIZE_NAMES, cell);
-        self.cells.iter().any(is_known) && !self.has_number()
+    /// Whether this is the line that PowerShell prints below a header.
+    fn is_underline(&self) -> bool {
+        let has_only_dashes = |cell: &String| cell.bytes().all(|byte| byte == b'-');
+        self.cell(0).len() > 1 && self.cells.iter().all(has_only_dashes)
     }
+
+    /// Whether the cells from this column on are `0`, `1`, `2` and so on, as pandas calls columns without names.
+    fn counts_from(&self, column: usize) -> bool {
+        let mut numbered = self.cells[column..].iter().zip(0..);
+        numbered.all(|(name, number)| *name == number.to_string())
+    }
+
+    fn has_known_names(&self) -> bool {
+        self.cells.iter().any(|cell| is_known_name(cell)) && !self.has_number()
+    }
+}
+
+fn is_known_name(cell: &str) -> bool {
+    is_among(KEY_NAMES, cell) || is_among(SIZE_NAMES, cell)
 }
 
 fn is_number(cell: &str) -> bool {
@@ -198,17 +213,31 @@ impl Excerpt {
         (!row.has_number() && (self.width == 1 || !self.is_title(row))).then_some(at)
     }
 
-    /// Whether a row is the header that pandas writes for columns without names: `0,1,2`, or `,0,1,2` with row numbers.
-    fn is_numbered_header(&self, at: usize) -> bool {
+    /// The index of a row that could be a request, and is followed by more of the `heading` rows. Those are no title and
+    /// header then, but may be requests that lack a number.
+    fn doubtful_heading(&self, heading: usize) -> Option<usize> {
+        let has_header = self.header_above(heading).is_some();
+        self.rows[..heading.saturating_sub(1)]
+            .iter()
+            .position(|row| {
+                let is_title = row.is_comment() || has_header && self.is_title(row);
+                row.cells.len() == self.width && !is_title
+            })
+    }
+
+    /// Whether a row is the header that pandas or R writes for columns without names: `0,1,2`, `,0,1,2` with row
+    /// numbers, or `0`, `x` or `V1` above keys of another form.
+    fn is_default_header(&self, at: usize) -> bool {
         let [row, next, ..] = &self.rows[at..] else {
             return false;
         };
-        let names = row.cells.strip_prefix(&[String::new()][..]);
-        let has_row_numbers = names.is_some();
-        let mut numbered = names.unwrap_or(&row.cells).iter().zip(0..);
-        numbered.all(|(name, number)| *name == number.to_string())
-            && row.cells.len() > 1
-            && (has_row_numbers || !next.cells.iter().all(|cell| is_number(cell)))
+        let mut below = self.rows[at + 1..].iter();
+        match (row.cell(0), row.cells.len()) {
+            ("0", 1) => !below.any(Row::has_number),
+            (name @ ("x" | "V1"), 1) => below.all(|other| other.cell(0).len() > name.len()),
+            ("", _) => row.counts_from(1),
+            _ => row.counts_from(0) && !next.cells.iter().all(|cell| is_number(cell)),
+        }
     }
 
     /// libCacheSim writes the header as a comment.
@@ -253,7 +282,17 @@ impl Excerpt {
                  or pass header=yes or header=no for the first line",
                 self.rows[at].number
             ),
-            _ if self.is_numbered_header(heading) => heading,
+            _ if let Some(at) = self.doubtful_heading(heading) => {
+                ensure!(
+                    is_promised,
+                    "lines {} to {} may be a title, a header or requests: remove any title, and pass header=yes or \
+                     header=no",
+                    self.rows[at].number,
+                    self.rows[heading - 1].number
+                );
+                at
+            }
+            _ if self.is_default_header(heading) => heading,
             _ => match self.header_above(heading) {
                 Some(at) => at,
                 None if self.commented_header().is_some() => return Ok((None, heading)),
@@ -264,7 +303,8 @@ impl Excerpt {
                 }
             },
         };
-        Ok((Some(header), header + 1))
+        let is_underlined = self.rows.get(header + 1).is_some_and(Row::is_underline);
+        Ok((Some(header), header + 1 + usize::from(is_underlined)))
     }
 
     /// Fails if nothing shows that the row with this index is a request.
@@ -273,13 +313,22 @@ impl Excerpt {
             return Ok(());
         };
         let has_words = |row: &Row| row.cell(0).contains(' ');
-        let is_doubtful = match self.width {
-            1 => has_words(row) && !others.is_empty() && !others.iter().any(has_words),
-            _ => !row.has_number(),
+        let mut parts = row.cell(0).split([',', ';', '\t', '|']);
+        let (is_doubtful, other_remedy) = match self.width {
+            // Most rows lack a column that the header names.
+            1 if parts.clone().count() > 1 && parts.all(is_known_name) => (true, ""),
+            1 => (
+                has_words(row) && !others.is_empty() && !others.iter().any(has_words),
+                "",
+            ),
+            _ => (
+                !row.has_number() || row.cells.len() > 2 && row.counts_from(0),
+                ", or format=txt if each line is one key",
+            ),
         };
         ensure!(
             !is_doubtful,
-            "line {} may be a title, a header or a request: pass header=yes or header=no",
+            "line {} may be a title, a header or a request: pass header=yes or header=no{other_remedy}",
             row.number
         );
         Ok(())

@@ -11,7 +11,7 @@ mod tests;
 
 use std::str::FromStr;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::excerpt::{Excerpt, Table};
@@ -121,7 +121,6 @@ pub(super) fn read(
     }
 
     let columns = columns_of(&table, options.columns, has_operations)?;
-    table.ensure_not_rounded(columns.key)?;
     match separator {
         Some(separator) => each_request(text.rows(separator.byte), &table, all, |row, all| {
             ensure_width(row, table.width)?;
@@ -163,6 +162,9 @@ fn read_keys(text: Text<'_>, table: &Table, all: &mut Builder) -> Result<()> {
     while !all.is_full() && lines.advance()? {
         let key = unquoted(lines.line());
         if lines.number >= first_line && !key.is_empty() {
+            if let Err(error) = ensure_not_rounded(key) {
+                return Err(error.context(format!("line {}", lines.number)));
+            }
             all.add_access(xxh3_64(key), 1)?;
             requests += 1;
         }
@@ -172,22 +174,20 @@ fn read_keys(text: Text<'_>, table: &Table, all: &mut Builder) -> Result<()> {
 }
 
 impl Table {
-    /// Whether a row repeats the header, as it does where two files were joined.
+    /// Whether a row repeats the header, as it does where two files were joined. Each may have a byte order mark.
     #[inline]
     fn is_header(&self, row: &Rows<'_>) -> bool {
-        let mut names = self.names.iter().enumerate();
-        !self.names.is_empty() && names.all(|(column, name)| row.cell(column) == name.as_bytes())
+        let is_name = |(column, name): (usize, &String)| {
+            let cell = row.cell(column);
+            let after_mark = cell.strip_prefix("\u{feff}".as_bytes());
+            after_mark.map_or(cell, unquoted) == name.as_bytes()
+        };
+        !self.names.is_empty() && self.names.iter().enumerate().all(is_name)
     }
 
     /// How many of the `lines` are neither requests nor the header.
     fn skipped_lines(&self, lines: u64, requests: u64) -> u64 {
         (lines - requests).saturating_sub(u64::from(!self.names.is_empty()))
-    }
-
-    fn ensure_not_rounded(&self, column: usize) -> Result<()> {
-        self.rows.iter().try_for_each(|row| {
-            ensure_not_rounded(row.cell(column)).with_context(|| format!("line {}", row.number))
-        })
     }
 }
 
@@ -207,6 +207,7 @@ impl Columns {
     fn add(self, row: &Rows<'_>, all: &mut Builder) -> Result<()> {
         let key = row.cell(self.key);
         ensure!(!key.is_empty(), "column {} is empty", self.key + 1);
+        ensure_not_rounded(key)?;
         let size = match self.size.map(|column| whole(row.cell(column))) {
             None => 1,
             Some(Ok(size)) => size,

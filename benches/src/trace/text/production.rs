@@ -10,7 +10,7 @@ use super::excerpt::{Row, Table};
 use super::{Dialect, Separator, ensure_width};
 use crate::trace::Op;
 use crate::trace::builder::{Builder, Record};
-use crate::trace::numbers::{Clock, decimal, whole};
+use crate::trace::numbers::{Clock, decimal, ensure_not_rounded, whole};
 use crate::trace::rows::Rows;
 
 pub(super) const TWITTER_COLUMNS: &str = "time,key,key size,value size,client,operation,TTL";
@@ -138,10 +138,8 @@ impl Layout {
             return Ok(None);
         };
 
-        table.ensure_not_rounded(columns.key)?;
         let mut times = Vec::new();
         if let Some(column) = columns.time {
-            table.ensure_not_rounded(column)?;
             times.extend(table.rows.iter().map(|row| row.cell(column).as_bytes()));
         }
         let clock = Clock::of(&times);
@@ -195,6 +193,7 @@ impl Layout {
         } else {
             row.join(columns.key..=columns.key + surplus, joined)
         };
+        ensure_not_rounded(key)?;
         let name = cell(columns.op);
         let op = operation(name)
             .with_context(|| format!("'{}' is not a known operation", name.escape_ascii()))?;

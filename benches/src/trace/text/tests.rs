@@ -27,6 +27,20 @@ fn columns_come_from_the_header_or_the_user() {
     for (text, given, sizes) in [
         ("a\nb\n\na", "", [1, 1, 1]),
         ("block\n7\n8\n7", "", [1, 1, 1]),
+        ("0\na\nb\na", "", [1, 1, 1]),
+        ("0\n7\n0", "", [1, 1, 1]),
+        ("\"x\"\n\"p1\"\n\"p2\"\n\"p1\"", "", [1, 1, 1]),
+        ("x\ny\nx", "", [1, 1, 1]),
+        (
+            "\nkey size\n--- ----\na      5\nb      6\na      5\n",
+            "",
+            [5, 6, 5],
+        ),
+        (
+            "key,size\na,5\n\u{feff}\"key\",size\nb,6\na,5\n",
+            "",
+            [5, 6, 5],
+        ),
         ("#a\n#b\n#a", "no", [1, 1, 1]),
         ("\u{feff}Key\r\na\r\nb\r\na\r\n", "", [1, 1, 1]),
         ("size,key\n5,\"a,b\"\n1,\"a,c\"\n9,\"a,b\"\n", "", [5, 1, 9]),
@@ -66,6 +80,39 @@ fn lines_after_the_sample_are_read_and_counted() {
 
     let error = parsed(format!("{text}1,x\n"), "").unwrap_err();
     assert_eq!(error.to_string(), "line 102");
+}
+
+#[test]
+fn rounded_key_is_refused_after_the_sample_too() {
+    for row in ["KEY\n", "1,KEY,3,5,0,get,0\n"] {
+        let text = row.repeat(200) + &row.replace("KEY", "1.23457E+15");
+        let error = format!("{:#}", parsed(text, "no").unwrap_err());
+        assert!(error.starts_with("line 201: a spreadsheet has"), "{error}");
+    }
+}
+
+#[test]
+fn first_requests_without_a_number_are_never_taken_for_a_title() {
+    for (start, rest, columns, header) in [
+        ("a\nb\nc\n", "7\n", "1", "no"),
+        ("a,NA\nb,NA\nc,NA\n", "d,7\n", "1", "no"),
+        ("a,\nb,\nc,\n", "d,7\n", "1", "no"),
+        ("page,age\na,NA\nb,NA\nc,NA\n", "d,7\n", "1", "yes"),
+        ("Monday,\npage,age\na,NA\nb,NA\nc,NA\n", "d,7\n", "1", "yes"),
+    ] {
+        let text = start.to_owned() + &rest.repeat(20);
+        let error = parsed(&text, columns).unwrap_err().to_string();
+        assert!(error.contains("a header or requests"), "{start}: {error}");
+
+        let trace = parsed(&text, &format!("{columns} {header}")).unwrap();
+        assert_eq!(trace.stats.requests, 23, "{start}");
+    }
+}
+
+#[test]
+fn first_row_may_be_long() {
+    let text = format!("key,size,value\na,5,{}\nb,6,x\n", "x".repeat(100_000));
+    assert_eq!(parsed(text, "").unwrap().keys_and_sizes(), [(0, 5), (1, 6)]);
 }
 
 #[test]
@@ -187,6 +234,9 @@ fn unclear_form_is_refused_with_its_cause() {
             "remove it if it is a title",
         ),
         ("Keys of Monday\na\nb\n", "", "line 1 may be a title"),
+        ("key,size\na\nb\nc\n", "", "line 1 may be a title"),
+        ("0,1,2\n7,8,9\n", "2:3", "line 1 may be a title"),
+        ("red hat\nblue hat\ncap\n", "", "format=txt"),
         ("Monday\nkey\na\nb\n", "", "line 2 looks like a header"),
         (
             "key,size\n\"a,5\nb,6\n",
