@@ -185,7 +185,12 @@ fn become_primary(ctx: &mut ServerCtx<'_>, target: &Target) {
     let is_recovery = replication.is_copying_lost_data();
     let has_followed_log = replication.primary().is_some_and(Upstream::is_log);
     replication.abandon_repair(ctx.rng);
-    let old_role = std::mem::replace(&mut replication.role.0, Role::Primary(Leading::default()));
+    let leading = Leading {
+        // A server that has failed to take its data back is still the one that has restarted without them.
+        has_role_from_start: is_recovery && matches!(target, Target::PrimaryAfterFailedCatchUp),
+        ..Leading::default()
+    };
+    let old_role = std::mem::replace(&mut replication.role.0, Role::Primary(leading));
     replication.enter_quorum_stage(now);
 
     // A primary that has only copied lost data back was not chosen by anyone, and a nominee is not confirmed yet.

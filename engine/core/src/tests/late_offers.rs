@@ -37,6 +37,22 @@ fn a_primary_without_writes_tries_once_to_recover() {
 }
 
 #[test]
+fn a_failed_recovery_does_not_look_like_a_promotion() {
+    let (mut rig, client) = recovering_rig(&[]);
+    assert_eq!(offer_late(&mut rig), "+OK\r\n");
+    rig.advance_ms(2000);
+    assert_eq!(info(&mut rig, client, "role"), "slave");
+
+    // The replica never answers.
+    rig.advance_ms(60_000);
+    rig.advance_ms(3_600_000);
+    assert_eq!(info(&mut rig, client, "master_role_origin"), "start");
+
+    rig.run(client, &["REPLICAOF NO ONE"]);
+    assert_eq!(info(&mut rig, client, "master_role_origin"), "");
+}
+
+#[test]
 fn a_primary_waits_for_a_replica_that_is_busy() {
     let (mut rig, client) = recovering_rig(&[]);
     assert_eq!(offer_late(&mut rig), "+OK\r\n");
