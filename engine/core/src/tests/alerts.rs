@@ -1,7 +1,7 @@
 //! The alerts for a primary that is frozen or refuses the login, and for a slow script.
 
 use super::Rig;
-use super::replication::{attach_replica, follow_primary, greet, info, rig_with};
+use super::replication::{answers, attach_replica, follow_primary, greet, info, rig_with};
 use dovetail_seam::machine::Machine as _;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -52,6 +52,24 @@ fn a_wrong_password_is_named_without_the_reply_that_may_quote_it() {
     let alert = alert_after(&mut rig, client, 1, LOGIN_FAILED);
     assert!(alert.contains("does not accept masterauth"), "{alert}");
     assert!(!alert.contains("secret"), "{alert}");
+}
+
+#[test]
+fn a_wrong_password_is_named_if_redis_omits_its_reply() {
+    let (mut rig, client) = rig_with(&[(b"masteruser", b"copier"), (b"masterauth", b"wrong")]);
+    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
+    rig.end_iteration();
+    let primary = rig.last_outbound_peer();
+    rig.connected(primary, Ok(()));
+    rig.end_iteration();
+
+    // `answers` has no reply to AUTH.
+    let replies = answers(&rig.received(primary), "role:master");
+    rig.send(primary, replies.as_bytes());
+    rig.end_iteration();
+
+    let alert = alert_after(&mut rig, client, 1, LOGIN_FAILED);
+    assert!(alert.contains("does not accept masterauth"), "{alert}");
 }
 
 #[test]

@@ -364,6 +364,13 @@ impl Handshake {
             Some(Request::Auth) if is_error => {
                 return self.refused(LoginRefusal::WrongPassword, &line_text());
             }
+            // Redis omits its error to AUTH while earlier replies are unsent. If it lets anyone in, the other requests
+            // succeed, and the gap shows only when the reply to INFO comes one place too early.
+            Some(Request::Replconf)
+                if line.starts_with(b"$") && self.requests.front() == Some(&Request::Info) =>
+            {
+                return self.refused(LoginRefusal::WrongPassword, "it has not answered AUTH");
+            }
             Some(Request::Promotion) if is_error => {
                 return HandshakeEvent::PromotionRejected(line_text());
             }
