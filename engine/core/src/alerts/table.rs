@@ -208,8 +208,9 @@ pub(super) static ALERTS: &[Row] = &[
             name: "primary-login-failed",
             meaning: "In the last minute, this server could not log in to its primary, or to the replica that was to take \
                 over in a `FAILOVER`. A primary needs `masterauth` too, because a failover makes it a replica.",
-            remedy: "Set `masterauth` to the other server's password. With ACLs, also set `masteruser` to a user who may \
-                run `PING`, `REPLCONF` and `PSYNC`. A replica retries by itself, but `FAILOVER` must be sent again.",
+            remedy: "Set `masterauth` to the other server's password, or clear it if that server has none. With ACLs, also \
+                set `masteruser` to a user who may run `PING`, `REPLCONF` and `PSYNC`. A replica retries by itself, but \
+                `FAILOVER` must be sent again.",
         },
     },
     Row {
