@@ -1,6 +1,9 @@
 //! Keeps the text of users, such as the names of files and columns, from being run by a terminal, a spreadsheet or a shell.
 
 use std::borrow::Cow;
+use std::path::Path;
+
+use dovetail_seam::persistence::shell_word;
 
 /// The text with a visible escape for each character that would control a terminal. Line breaks and tabs stay.
 pub(crate) fn for_terminal(text: &str) -> String {
@@ -28,15 +31,13 @@ pub(crate) fn for_spreadsheet(cell: &str) -> Cow<'_, str> {
 
 /// Joins `args` into a command line for a shell.
 pub(crate) fn shell_line(args: &[String]) -> String {
-    let quoter = shlex::Quoter::new().allow_nul(true);
     let words = args.iter().map(|arg| {
         // shlex would also quote `cache=1%,10%`, as it must for the first word of a command.
         let rest = arg.replace(['=', ',', '%'], "");
-        let needs_no_quotes = quoter.quote(&rest).is_ok_and(|quoted| quoted == rest);
-        if needs_no_quotes && !arg.starts_with('=') {
-            return arg.into();
+        if shell_word(Path::new(&rest)) == rest && !arg.starts_with('=') {
+            return arg.clone();
         }
-        quoter.quote(arg).expect("only NUL cannot be quoted")
+        shell_word(Path::new(arg))
     });
     words.collect::<Vec<_>>().join(" ")
 }
