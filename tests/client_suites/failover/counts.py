@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 import compilers
+from guide import sections
 from shard import LOGS, PORTS, Shard, ask, wait_for
 
 SOURCES = Path(__file__).with_name("counts")
@@ -62,13 +63,16 @@ def start_clients():
         path.mkdir()
         return path
 
-    def java(library, main_class):
-        sources = [SOURCES / "Requests.java", SOURCES / f"{main_class}.java"]
+    def java(library, main_class, *more_sources):
+        sources = [SOURCES / "Requests.java", SOURCES / f"{main_class}.java", *more_sources]
         return compilers.java(library, sources, main_class, folder(library))
+
+    spring_settings = folder("guide") / "RedisSettings.java"
+    spring_settings.write_text(dict(sections())["spring-boot"][spring_settings.name])
 
     go = compilers.go(SOURCES / "counts.go", folder("go"))
     needs_settings = {
-        "lettuce": java("spring-boot", "LettuceRequests"),
+        "lettuce": java("spring-boot", "LettuceRequests", spring_settings),
         "redisson": java("redisson", "RedissonRequests"),
         "go-redis": [*go, "go-redis"],
     }

@@ -16,10 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import compilers
+from guide import LANGUAGES, sections
 from shard import DISCOVERY_OFFSET, LOGS, PASSWORD, PORTS, Shard, ask, connect, poll
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/operations/failover-clients.md"
 SPRING = Path(__file__).with_name("spring")
+# Worker 4 reads a quiet stream, so it only ever reports failures.
+SPRING_WORKERS = ("0", "1", "2", "3", "5", "6", "7", "8", "9", "10")
 
 # So many seconds after a fault, each worker must succeed and none may fail, for as long as the test watches.
 RECOVERY_SECS = 10
@@ -36,18 +38,6 @@ FIRST = PORTS[0]
 # With this delay for each key, a member loads for longer than any program may take to start.
 SLOW_LOAD_KEYS = 20_000
 SLOW_LOAD = "--key-load-delay 10000 --loading-process-events-interval-bytes 1024"
-
-# For each language of the guide but Java: the name of the file, and the command that runs it.
-LANGUAGES = {
-    "python": ("example.py", ["python3", "-u"]),
-    "js": ("example.js", ["node"]),
-    "php": ("example.php", ["php", "-d", "include_path=php"]),
-    "ruby": ("example.rb", ["ruby", "-W0"]),
-    "perl": ("example.pl", ["perl"]),
-    "go": ("example.go", None),
-    "yaml": ("application.yaml", None),
-    "haproxy": ("haproxy.cfg", ["haproxy", "-db", "-f"]),
-}
 
 
 # Each fault begins, yields while the test judges the programs, and then repairs the shard.
@@ -110,6 +100,16 @@ def freeze(shard):
     shard.processes[FIRST].send_signal(signal.SIGCONT)
 
 
+def rolling_restart(shard):
+    """As in an upgrade."""
+    for port in PORTS:
+        shard.processes[port].terminate()
+        shard.processes[port].wait()
+        shard.start(port)
+        shard.primary()
+    yield time.monotonic() + RECOVERY_SECS
+
+
 def restart_of_all(shard):
     """As after a power failure. The former primary is back last, so another member replaces it."""
     former = shard.primary()
@@ -141,7 +141,7 @@ def faults_of(scenario):
         "discovery-port": each_once,
         "frozen-host": [first_member_takes_over, freeze],
         "restart-all": [first_member_takes_over, restart_of_all, restart_of_all],
-        "password": [first_member_takes_over, freeze, restart_of_all, *each_once],
+        "password": [first_member_takes_over, freeze, rolling_restart, restart_of_all, *each_once],
     }[scenario]
 
 
@@ -223,27 +223,12 @@ def adapt(source, scenario):
     return source
 
 
-def sections():
-    """The name of each section in the guide that has a program, and its blocks by the names of their files."""
-
-    def file_name(language, source):
-        if language == "java":
-            return re.search(r"public class (\w+)", source)[1] + ".java"
-        return LANGUAGES[language][0]
-
-    for section in GUIDE.read_text().split("\n## ")[1:]:
-        name = section.split("\n")[0].lower().replace(" ", "-")
-        blocks = re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", section)
-        if blocks:
-            yield name, {file_name(language, source): source for language, source in blocks}
-
-
 def examples(scenario):
     guide = dict(sections())
 
     # Spring's configuration is only safe as a whole, so no scenario changes it. No other program has a password.
-    files = guide.pop("spring-boot") | {"MoreWorkers.java": (SPRING / "MoreWorkers.java").read_text()}
-    yield Example("spring-boot", files, library="spring-session", workers=("0", "1", "2", "3"))
+    files = guide.pop("spring-boot") | {name: (SPRING / name).read_text() for name in ("MoreWorkers.java", "OtherParts.java")}
+    yield Example("spring-boot", files, library="spring-session", workers=SPRING_WORKERS)
     if scenario == "password":
         return
 
@@ -341,7 +326,8 @@ def run(scenario, shard, programs):
 
 
 def main(scenario):
-    shard = Shard(scenario, f"--requirepass {PASSWORD}" if scenario == "password" else "")
+    password = f"--requirepass {PASSWORD}" if scenario == "password" else ""
+    shard = Shard(scenario, f"--notify-keyspace-events Egx {password}")
     programs = []
     try:
         sys.exit(0 if run(scenario, shard, programs) else 1)

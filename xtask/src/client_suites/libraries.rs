@@ -29,6 +29,8 @@ const SPRING_SESSION: &[&str] = &[
     "org.springframework.boot:spring-boot-starter-data-redis:4.2.1",
     "org.springframework.boot:spring-boot-starter-session-data-redis:4.2.1",
     "org.springframework.boot:spring-boot-starter-webmvc:4.2.1",
+    "org.springframework.integration:spring-integration-redis:7.2.1",
+    "com.bucket4j:bucket4j_jdk17-lettuce:8.19.0",
     "org.apache.commons:commons-pool2:2.13.1",
 ];
 

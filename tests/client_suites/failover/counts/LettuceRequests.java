@@ -1,8 +1,9 @@
 import ch.qos.logback.classic.LoggerContext;
-import io.lettuce.core.ClientOptions;
-import io.lettuce.core.ClientOptions.DisconnectedBehavior;
-import java.time.Duration;
+import example.RedisSettings;
+import io.lettuce.core.resource.ClientResources;
+import java.nio.ByteBuffer;
 import org.slf4j.LoggerFactory;
+import org.springframework.data.redis.connection.ReactiveRedisConnection;
 import org.springframework.data.redis.connection.RedisSentinelConfiguration;
 import org.springframework.data.redis.connection.ReturnType;
 import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
@@ -18,15 +19,15 @@ class LettuceRequests extends Requests {
             members.sentinel("127.0.0.1", port);
         }
 
-        var settings = LettuceClientConfiguration.builder();
+        var resources = ClientResources.builder();
         if (once) {
-            // The options of the guide for clients. The timeout is longer, so that a late reply still arrives.
-            var options = ClientOptions.builder().autoReconnect(false).disconnectedBehavior(DisconnectedBehavior.ACCEPT_COMMANDS);
-            settings.clientOptions(options.build()).commandTimeout(Duration.ofSeconds(15));
+            new RedisSettings().customize(resources);
         }
 
+        var settings = LettuceClientConfiguration.builder().clientResources(resources.build());
         factory = new LettuceConnectionFactory(members, settings.build());
-        factory.setValidateConnection(once);
+        // Otherwise, the connection for reactive commands would be opened only in the middle of a trial.
+        factory.setEagerInitialization(true);
         factory.start();
     }
 
@@ -45,9 +46,11 @@ class LettuceRequests extends Requests {
         }
     }
 
+    /** Takes the path of the reactive templates. */
     void script(String key) {
-        try (var connection = factory.getConnection()) {
-            connection.scriptingCommands().eval(SCRIPT.getBytes(), ReturnType.INTEGER, 1, key.getBytes());
+        try (ReactiveRedisConnection connection = factory.getReactiveConnection()) {
+            var script = ByteBuffer.wrap(SCRIPT.getBytes());
+            connection.scriptingCommands().eval(script, ReturnType.INTEGER, 1, ByteBuffer.wrap(key.getBytes())).blockLast();
         }
     }
 
