@@ -6,6 +6,11 @@
 {{- end -}}
 {{- end -}}
 
+{{- /* The stateful set of the replicas. Its pods get a label with this name and 11 more characters, and a label holds 63. */ -}}
+{{- define "dovetail.replicaSet" -}}
+{{- include "dovetail.name" . | trunc 43 | trimSuffix "-" -}}-replicas
+{{- end -}}
+
 {{- define "dovetail.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -15,7 +20,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "dovetail.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-._" }}
 {{- end -}}
 
 {{- /* What all pods share. Together with dovetail.container, it meets the Pod Security Standard "restricted". */ -}}
@@ -64,18 +69,19 @@ securityContext:
 {{- $root := .root -}}
 {{- $values := .root.Values -}}
 {{- $name := include "dovetail.name" .root -}}
-{{- $own := ternary (printf "%s-replicas" $name) $name (eq .role "replica") -}}
+{{- $isReplica := eq .role "replica" -}}
+{{- $service := ternary (printf "%s-replicas" $name) $name $isReplica -}}
 {{- $isMember := eq .role "member" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $own }}
+  name: {{ ternary (include "dovetail.replicaSet" $root) $name $isReplica }}
   labels:
     {{- include "dovetail.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .role }}
 spec:
   replicas: {{ if $values.maintenance }}0{{ else }}{{ .count }}{{ end }}
-  serviceName: {{ ternary (printf "%s-members" $name) $own $isMember }}
+  serviceName: {{ ternary (printf "%s-members" $name) $service $isMember }}
   # No member is ready until a majority runs, so they must not wait for each other.
   podManagementPolicy: Parallel
   {{- if $isMember }}

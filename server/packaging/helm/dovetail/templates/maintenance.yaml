@@ -5,7 +5,7 @@
 {{- $servers = append $servers (printf "%s-%d" $name .) }}
 {{- end }}
 {{- range until (int .Values.replicas) }}
-{{- $servers = append $servers (printf "%s-replicas-%d" $name .) }}
+{{- $servers = append $servers (printf "%s-%d" (include "dovetail.replicaSet" $) .) }}
 {{- end }}
 {{- range $servers }}
 ---

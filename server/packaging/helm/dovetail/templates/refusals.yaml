@@ -1,5 +1,6 @@
 {{- /* Refuses values that cannot work, and changes that the chart cannot carry out, before Helm changes anything. */ -}}
 {{- $name := include "dovetail.name" . -}}
+{{- $replicaSet := include "dovetail.replicaSet" . -}}
 {{- $members := int .Values.members -}}
 {{- $guide := "See docs/operations/kubernetes.md" -}}
 
@@ -31,7 +32,7 @@
 {{- $size := include "dovetail.mebibytes" .Values.persistence.size | int64 -}}
 {{- $roles := list -}}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
-  {{- if regexMatch (printf "^data-%s(-replicas)?-[0-9]+$" $name) .metadata.name -}}
+  {{- if regexMatch (printf "^data-(%s|%s)-[0-9]+$" $name $replicaSet) .metadata.name -}}
     {{- $roles = append $roles (dig "labels" "app.kubernetes.io/component" "" .metadata) -}}
     {{- $requested := .spec.resources.requests.storage -}}
     {{- if lt (include "dovetail.mebibytes" $requested | int64) $size -}}
@@ -56,7 +57,7 @@ their number, except that a claim that was made by hand has no role.
   {{- fail (printf "the chart cannot change the number of members: the existing volumes are for members=%d. %s" $installedMembers $guide) -}}
 {{- end -}}
 
-{{- range list $name (printf "%s-replicas" $name) -}}
+{{- range list $name $replicaSet -}}
   {{- with (lookup "apps/v1" "StatefulSet" $.Release.Namespace .).spec -}}
     {{- /* Kubernetes refuses these two as well, but only after Helm has changed the other objects. */ -}}
     {{- $claim := (first .volumeClaimTemplates).spec -}}
