@@ -16,7 +16,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -42,7 +42,7 @@ jobs:
       options: --privileged --init
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The suite `guides` builds the previous release from the history.
@@ -70,7 +70,7 @@ jobs:
       - run: cargo x test --long --only "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ matrix.suite }}
@@ -81,7 +81,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install

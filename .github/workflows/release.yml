@@ -34,7 +34,7 @@ jobs:
       runner: ${{ steps.platform.outputs.runner }}
       wheel-container: ${{ steps.platform.outputs.container }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The containers have glibc 2.28, so the wheels install on RHEL 8, Debian 10 and Ubuntu 20.04.
@@ -77,13 +77,13 @@ jobs:
     container: rust:bookworm
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
       - run: cargo x package static --check
       - run: cargo x package deb
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: built-programs
           path: |
@@ -97,13 +97,13 @@ jobs:
     runs-on: ${{ needs.plan.outputs.runner }}
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: docker build --build-arg PROFILE=dist --tag dovetail .
       - run: docker run --rm dovetail --version
       - run: docker save --output image.tar dovetail
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image
           path: image.tar
@@ -115,7 +115,7 @@ jobs:
     container: ${{ needs.plan.outputs.wheel-container }}
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Get rustup and Python in the container
@@ -133,7 +133,7 @@ jobs:
           micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip
           echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       - run: cargo x wheel --check
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: built-wheel
           path: |
@@ -148,10 +148,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: built-*
           path: target
@@ -163,7 +163,7 @@ jobs:
           mkdir -p target/release-artifacts
           mv target/wheels/*.whl target/release-artifacts
           cargo x release describe "$PLATFORM"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: |
@@ -181,7 +181,7 @@ jobs:
     permissions:
       id-token: write # for trusted publishing, and the attestation on PyPI
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: built-wheel
       - uses: pypa/gh-action-pypi-publish@release/v1
@@ -200,10 +200,10 @@ jobs:
       contents: write # for the release
       id-token: write # to sign the attestation
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: release
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: release-artifacts/SHA256SUMS-${{ env.PLATFORM }}
       # The first platform creates the release. No two platforms have a file with the same name.
@@ -227,7 +227,7 @@ jobs:
       id-token: write # to sign the attestation
       packages: write # for the image
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: image
       # The tag VERSION-PLATFORM has one platform, and the tag VERSION lists all that have been published so far.
@@ -253,7 +253,7 @@ jobs:
             listed=$tags
           done
           printf 'image=%s\ndigest=%s\n' "$image" "$(cat digest)" >>"$GITHUB_OUTPUT"
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.image }}
           subject-digest: ${{ steps.push.outputs.digest }}
