@@ -14,13 +14,15 @@ use dovetail_tests::{Address, Client, Value, until};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::machine::Machine;
+use crate::machine::{Machine, connect};
 
 /// The number of documents. Even compressed, they exceed the memory of a server with tiering.
 pub(crate) const DOCUMENTS: u64 = 4000;
 
 /// The set to which a [`Writer`] adds numbers.
 pub(crate) const WRITTEN: &str = "written";
+/// The same for a writer on a Unix socket, which can work at the same time.
+const WRITTEN_LOCALLY: &str = "written-locally";
 
 /// The random strings in the document `user:{number}`, which no other document has.
 pub(crate) fn tokens(number: u64) -> Vec<String> {
@@ -71,10 +73,10 @@ pub(crate) fn rewrite(machine: &Machine) -> Result<()> {
     await_no_child(&mut client)
 }
 
-/// Checks that a server has exactly these keys, apart from the one of a [`Writer`].
+/// Checks that a server has exactly these keys, apart from those of a [`Writer`].
 pub(crate) fn ensure_data(address: &Address, expected: &Contents) -> Result<()> {
     let mut client = until("the server has loaded its data", || {
-        let Ok(mut client) = Client::connect(address) else {
+        let Ok(mut client) = connect(address) else {
             return Ok(None);
         };
         Ok((!client.say("DBSIZE")?.is_error()).then_some(client))
@@ -82,15 +84,18 @@ pub(crate) fn ensure_data(address: &Address, expected: &Contents) -> Result<()> 
     ensure_same(expected, &dataset(&mut client)?)
 }
 
-/// All keys of a server, apart from the one of a [`Writer`].
+/// All keys of a server, apart from those of a [`Writer`].
 pub(crate) fn dataset(client: &mut Client) -> Result<Contents> {
     let mut found = contents(client)?;
-    found.remove(&(0, WRITTEN.into()));
+    for key in [WRITTEN, WRITTEN_LOCALLY] {
+        found.remove(&(0, key.into()));
+    }
     Ok(found)
 }
 
 /// A client that keeps writing. After any error, it connects to its next address.
 pub(crate) struct Writer {
+    key: &'static str,
     stop: Sender<()>,
     acknowledged: Arc<AtomicU64>,
     thread: JoinHandle<()>,
@@ -108,6 +113,15 @@ impl Writer {
     }
 
     pub(crate) fn start_at(addresses: Vec<Address>) -> Result<Self> {
+        Self::spawn(addresses, WRITTEN)
+    }
+
+    /// Starts a client that knows only the Unix socket at `path`.
+    pub(crate) fn start_on_socket(machine: &Machine, path: &str) -> Result<Self> {
+        Self::spawn(vec![machine.socket(path)], WRITTEN_LOCALLY)
+    }
+
+    fn spawn(addresses: Vec<Address>, key: &'static str) -> Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let acknowledged = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&acknowledged);
@@ -117,11 +131,11 @@ impl Writer {
 
         let thread = thread::spawn(move || {
             for address in addresses.iter().cycle().take_while(|_| goes_on()) {
-                let Ok(mut client) = Client::connect(address) else {
+                let Ok(mut client) = connect(address) else {
                     continue;
                 };
                 while goes_on() {
-                    let add = format!("SADD {WRITTEN} {}", count.load(Ordering::Relaxed));
+                    let add = format!("SADD {key} {}", count.load(Ordering::Relaxed));
                     let Ok(Value::Integer(_)) = client.say(&add) else {
                         break;
                     };
@@ -130,6 +144,7 @@ impl Writer {
             }
         });
         let writer = Self {
+            key,
             stop,
             acknowledged,
             thread,
@@ -155,10 +170,10 @@ impl Writer {
             .join()
             .map_err(|_| anyhow!("the writer panicked"))?;
 
-        let count = self.acknowledged.load(Ordering::Relaxed);
+        let (key, count) = (self.key, self.acknowledged.load(Ordering::Relaxed));
         // The writer repeats a number until it is acknowledged, so only the next one can be there too.
-        primary.say(&format!("SREM {WRITTEN} {count}"))?;
-        let kept = primary.expect(&format!("SCARD {WRITTEN}"), &format!(":{count}\r\n"));
+        primary.say(&format!("SREM {key} {count}"))?;
+        let kept = primary.expect(&format!("SCARD {key}"), &format!(":{count}\r\n"));
         kept.map_err(|error| error.context("acknowledged writes are lost"))
     }
 }

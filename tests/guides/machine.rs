@@ -23,6 +23,16 @@ if [ -e .session ]; then . ./.session; cd "$PWD"; fi
 trap 'export -p >~/.session' EXIT
 "#;
 
+/// The password in the guides.
+pub(crate) const PASSWORD: &str = "the-password";
+
+/// Connects and logs in. A server without a password accepts any, if the client also names the user.
+pub(crate) fn connect(address: &Address) -> Result<Client> {
+    let mut client = Client::connect(address)?;
+    client.expect(&format!("AUTH default {PASSWORD}"), "+OK\r\n")?;
+    Ok(client)
+}
+
 #[derive(Debug)]
 pub(crate) struct Machine {
     pub(crate) ip: Ipv4Addr,
@@ -178,9 +188,14 @@ impl Machine {
         Address::Tcp(SocketAddr::from((self.ip, port)))
     }
 
+    /// If `path` is a link, it must be a relative one, because the test has another root folder.
+    pub(crate) fn socket(&self, path: &str) -> Address {
+        Address::Unix(self.path(path))
+    }
+
     /// Connects to the server on the default port.
     pub(crate) fn client(&self) -> Result<Client> {
-        Client::connect(&self.address(6379))
+        connect(&self.address(6379))
     }
 
     /// The ends of the logs of systemd and of all servers.

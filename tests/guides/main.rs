@@ -109,7 +109,8 @@ scenarios! {
     restart_from_redis7_with_aof: |site| moving::restart(site, Redis7, "yes"),
         ["moving.md#after-tiering-or-compression"] if tiered;
     restart_from_valkey8: |site| moving::restart(site, Valkey8, "yes"), ["moving.md#restart"];
-    swap_ports_with_redis7: |site| moving::without_downtime(site, Redis7), ["moving.md#without-downtime"];
+    swap_ports_with_redis7: |site| moving::without_downtime(site, Redis7),
+        ["moving.md#without-downtime", "moving.md#clients-of-a-unix-socket"];
     swap_ports_with_redis8: |site| moving::without_downtime(site, Redis8), ["moving.md#without-downtime"];
     swap_ports_with_valkey9: |site| moving::without_downtime(site, Valkey9), ["moving.md#without-downtime"];
     fail_over_from_redis7: |site| moving::with_sentinel(site, Redis7), ["moving.md#with-sentinel"];

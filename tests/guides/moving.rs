@@ -1,14 +1,15 @@
-//! Follows `moving.md` from Redis or Valkey to Dovetail and back, while a client writes.
+//! Follows `moving.md` from Redis or Valkey to Dovetail and back, while clients write. The servers have a password and a Unix socket.
 
 use anyhow::{Result, ensure};
 
 use crate::data::{Writer, dataset, ensure_data, populate, write_documents};
-use crate::machine::Machine;
+use crate::machine::{Machine, PASSWORD};
 use crate::page::{Block, blocks, quoted};
 use crate::site::{Features, REACHABLE, Site, await_link, primary, start_sentinels};
 
 const CHECK: &str = "moving.md#check-first";
 const RESTART: &str = "moving.md#restart";
+const SWAP: &str = "moving.md#without-downtime";
 
 /// The server that Dovetail replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +36,10 @@ impl Peer {
         format!("/etc/{0}/{0}.conf", self.name())
     }
 
+    fn socket(self) -> String {
+        format!("/run/{0}/{0}-server.sock", self.name())
+    }
+
     /// The guide says to replace `redis` with `valkey` in names and paths.
     fn adapt(self, mut block: Block) -> Block {
         block.text = block.text.replace("redis", self.name());
@@ -50,7 +55,8 @@ impl Peer {
         let machine = site.machine(number)?;
         let name = self.name();
         machine.user.set("admin");
-        machine.append(&self.config(), &format!("{REACHABLE}\n{config}"))?;
+        let access = format!("requirepass {PASSWORD}\nunixsocket {}", self.socket());
+        machine.append(&self.config(), &format!("{REACHABLE}\n{access}\n{config}"))?;
         if matches!(self, Self::Redis8 | Self::Valkey9) {
             // These builds cannot tell systemd that they are ready.
             machine.run(&format!(
@@ -60,9 +66,10 @@ impl Peer {
             ))?;
         }
         machine.run(&format!(
-            "systemctl start {name}-server; until redis-cli PING | grep PONG; do sleep 0.1; done"
+            "systemctl start {name}-server; until redis-cli PING | grep NOAUTH; do sleep 0.1; done"
         ))?;
 
+        machine.follow(&quoted("moving.md", "export")?)?;
         let [install, _] = blocks(CHECK)?;
         machine.follow(&install.with("cargo build --release -p dovetail-server\n", "")?)?;
         Ok(machine)
@@ -111,7 +118,9 @@ pub(crate) fn restart(site: &Site, peer: Peer, appendonly: &str) -> Result<()> {
     }
 
     let writer = Writer::start(&[db1])?;
+    let local = Writer::start_on_socket(db1, &peer.socket())?;
     peer.replace(db1, site.features)?;
+    local.await_write()?;
     ensure_data(&db1.address(6379), &expected)?;
     site.features.await_effect(db1)?;
 
@@ -120,6 +129,7 @@ pub(crate) fn restart(site: &Site, peer: Peer, appendonly: &str) -> Result<()> {
     let expected = dataset(&mut db1.client()?)?;
     peer.bring_back(db1, site.features)?;
     writer.finish(&mut db1.client()?)?;
+    local.finish(&mut db1.client()?)?;
     ensure_data(&db1.address(6379), &expected)
 }
 
@@ -127,36 +137,50 @@ pub(crate) fn without_downtime(site: &Site, peer: Peer) -> Result<()> {
     let db1 = peer.start(site, 1, "")?;
     let expected = populate(db1)?;
     let writer = Writer::start(&[db1])?;
+    let local = Writer::start_on_socket(db1, &peer.socket())?;
 
-    let [configure, replicate, switch, save, roll_back] =
-        peer.blocks("moving.md#without-downtime")?;
+    let [configure, replicate, switch, save, roll_back] = peer.blocks(SWAP)?;
+    let [link_socket, restore_socket] = peer.blocks("moving.md#clients-of-a-unix-socket")?;
     db1.follow(&configure)?;
+    db1.append(
+        "/etc/dovetail/dovetail.conf",
+        &quoted(SWAP, "masterauth")?.text,
+    )?;
+    db1.follow(&peer.adapt(quoted(SWAP, "redis-cli CONFIG SET masterauth")?))?;
     db1.append("/etc/dovetail/dovetail.conf", &site.features.directives())?;
-    for step in [replicate, switch, save] {
+    for step in [replicate, switch, save, link_socket] {
         db1.follow(&step)?;
     }
     writer.await_write()?;
+    local.await_write()?;
     site.features.await_effect(db1)?;
 
-    // The new roles survive a restart.
+    // The socket outlasts the old server, and the new roles survive a restart.
+    db1.run(&format!("systemctl stop {}-server", peer.name()))?;
+    ensure_data(&db1.socket(&peer.socket()), &expected)?;
     db1.run(&format!(
         "systemctl restart dovetail {}-server",
         peer.name()
     ))?;
     ensure!(is_dovetail(db1)?);
     ensure_data(&db1.address(6379), &expected)?;
+    local.await_write()?;
 
     db1.follow(&roll_back)?;
+    db1.follow(&restore_socket)?;
     ensure!(!is_dovetail(db1)?);
     writer.finish(&mut db1.client()?)?;
+    local.finish(&mut db1.client()?)?;
     ensure_data(&db1.address(6379), &expected)?;
     ensure_data(&db1.address(6380), &expected)
 }
 
 pub(crate) fn with_sentinel(site: &Site, peer: Peer) -> Result<()> {
-    let db1 = peer.start(site, 1, "")?;
-    let db2 = peer.start(site, 2, "replicaof 192.0.2.1 6379")?;
-    let db3 = peer.start(site, 3, "replicaof 192.0.2.1 6379")?;
+    let login = format!("masterauth {PASSWORD}");
+    let replica = format!("{login}\nreplicaof 192.0.2.1 6379");
+    let db1 = peer.start(site, 1, &login)?;
+    let db2 = peer.start(site, 2, &replica)?;
+    let db3 = peer.start(site, 3, &replica)?;
     let machines = [db1, db2, db3];
     let expected = populate(db1)?;
     start_sentinels(&machines, peer.name())?;

@@ -9,7 +9,7 @@ use dovetail_tests::own_network::enter_without_timeout;
 use dovetail_tests::programs::run;
 use dovetail_tests::{Client, until};
 
-use crate::machine::Machine;
+use crate::machine::{Machine, PASSWORD};
 use crate::page::all_blocks;
 
 /// The network of the machines. The test itself has the last address.
@@ -180,12 +180,14 @@ pub(crate) fn primary<'a>(machines: &[&'a Machine; 3]) -> Result<&'a Machine> {
 }
 
 /// Starts a sentinel of `product` on each machine, and waits until they know each other and the two replicas of `db1`.
+/// The servers must have the password. The sentinels have none.
 pub(crate) fn start_sentinels(machines: &[&Machine; 3], product: &str) -> Result<()> {
     primary(machines)?;
     for machine in machines {
         machine.run(&format!(
             "sed -i '/^sentinel .*mymaster/Id' /etc/{product}/sentinel.conf
-             printf '%s\\n' 'protected-mode no' 'sentinel monitor mymaster 192.0.2.1 6379 2' >>/etc/{product}/sentinel.conf
+             printf '%s\\n' 'protected-mode no' 'sentinel monitor mymaster 192.0.2.1 6379 2' \
+                 'sentinel auth-pass mymaster {PASSWORD}' >>/etc/{product}/sentinel.conf
              systemctl start {product}-sentinel"
         ))?;
     }
