@@ -99,15 +99,24 @@ impl Broker {
 
     /// Starts a cluster. Returns the broker that is also its controller, and the two others.
     pub(crate) fn start_three() -> Result<(Self, [Self; 2])> {
+        let (first, shared) = Self::start_first_of_three()?;
+        Ok((first, Self::start_other_two(&shared)?))
+    }
+
+    /// Starts the broker that is also the controller. Returns it with the properties that the others need.
+    pub(crate) fn start_first_of_three() -> Result<(Self, String)> {
         let controller = format!("127.0.0.1:{}", free_port()?);
         let shared = format!("{REPLICATED}controller.quorum.voters=1@{controller}\n");
         let first = Self::start_node(&[format!("CONTROLLER://{controller}")], &shared, &[])?;
+        Ok((first, shared))
+    }
 
+    pub(crate) fn start_other_two(shared: &str) -> Result<[Self; 2]> {
         let other = |id: u32| {
             let properties = format!("{shared}node.id={id}\nprocess.roles=broker");
             Self::start_node(&[], &properties, &[])
         };
-        Ok((first, [other(2)?, other(3)?]))
+        Ok([other(2)?, other(3)?])
     }
 
     fn start_node(listeners: &[String], properties: &str, scram_users: &[&str]) -> Result<Self> {

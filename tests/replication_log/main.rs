@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod bad_logs;
+mod broker_settings;
 mod cdc;
 mod cdc_consumers;
 mod failures;

@@ -374,7 +374,7 @@ fn each_missing_acl_of_change_data_capture_is_named_on_own_kafka() -> Result<()>
 }
 
 /// Starts NATS with JetStream, and with more lines for its configuration file.
-fn start_nats(settings: &str) -> Result<Server> {
+pub(crate) fn start_nats(settings: &str) -> Result<Server> {
     let (dir, port) = (TempDir::new()?, free_port()?);
     fs::write(dir.path().join("nats.conf"), settings)?;
     let mut command = dovetail_tests::nats::server_command();

@@ -31,6 +31,8 @@ const GROUP_TIME: Duration = Duration::from_secs(1);
 const LISTING_RECORDS: usize = 256;
 /// A listing pauses while the engine has not taken this many parts.
 const LISTING_PARTS: usize = 16;
+/// How often a session checks whether the operator has removed the cause of a warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The address of a topic. All calls block, and fail if the broker does not answer within some seconds.
 pub trait Broker: fmt::Debug + Send + Sync + 'static {
@@ -90,6 +92,14 @@ pub trait Writer {
     /// When that fails.
     fn complete_fences(&mut self) -> Result<(), SeamError> {
         Ok(())
+    }
+
+    /// A setting of the broker that puts the topic at risk, and its remedy.
+    ///
+    /// # Errors
+    /// When the settings cannot be read.
+    fn warning(&mut self) -> Result<Option<String>, SeamError> {
+        Ok(None)
     }
 }
 
@@ -256,7 +266,14 @@ fn serve<B: Broker>(
     let mut writer = broker.connect(name)?;
     let mut group_bytes = GROUP_BYTES_MIN;
     let mut next = None;
+    let mut inspect_at = Some(Instant::now());
     loop {
+        if inspect_at.is_some_and(|due| due <= Instant::now()) {
+            let warning = writer.warning()?;
+            inspect_at = warning.is_some().then(|| Instant::now() + WARNING_INTERVAL);
+            shared.report(Event::Warning(warning));
+        }
+
         let request = next
             .take()
             .map_or_else(|| queue.recv_timeout(claims.until_renewal()), Ok);

@@ -13,7 +13,7 @@
 //! only while the previous claim is still there.
 
 use crate::reader::Reader;
-use crate::{Address, COPIES, Connection};
+use crate::{Address, Connection};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
@@ -25,6 +25,7 @@ use async_nats::jetstream::{self, Context, ErrorCode};
 use bytes::Bytes;
 use dovetail_cdc::{Broker, Claim, Lister, Writer};
 use dovetail_config::Cdc;
+use dovetail_log::COPIES;
 use dovetail_seam::cdc::{Batch, Listed, Record, RecordKey, fingerprint};
 use dovetail_seam::error::{ErrorKind, SeamError};
 use futures_util::TryStreamExt as _;
@@ -61,7 +62,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stream that `cdc-url` and `cdc-topic` name.
 #[derive(Clone, Debug)]
-pub struct NatsTopic(Address);
+pub struct NatsTopic {
+    address: Address,
+    max_record_bytes: u32,
+}
 
 impl NatsTopic {
     /// Checks the settings, without connecting.
@@ -69,7 +73,10 @@ impl NatsTopic {
     /// # Errors
     /// When `url` is invalid.
     pub fn new(url: &str, config: &Cdc) -> Result<Self> {
-        Address::parse(url, &config.topic.to_text()).map(Self)
+        Ok(Self {
+            address: Address::parse(url, &config.topic.to_text())?,
+            max_record_bytes: config.max_record_size,
+        })
     }
 }
 
@@ -77,13 +84,17 @@ impl Broker for NatsTopic {
     type Writer = StreamWriter;
 
     fn connect(&self, name: &str) -> Result<StreamWriter, SeamError> {
-        let client = BlockingClient::connect(&self.0)?;
+        let client = BlockingClient::connect(&self.address)?;
         let appender = client.run(Appender::open(&client.connection, name))?;
-        Ok(StreamWriter { appender, client })
+        Ok(StreamWriter {
+            appender,
+            client,
+            max_record_bytes: self.max_record_bytes,
+        })
     }
 
     fn list(&self, out: &mut Lister) -> Result<(), SeamError> {
-        let client = BlockingClient::connect(&self.0)?;
+        let client = BlockingClient::connect(&self.address)?;
         client.run(list(&client.connection, out))
     }
 }
@@ -122,6 +133,7 @@ fn seam_error(error: anyhow::Error) -> SeamError {
 pub struct StreamWriter {
     appender: Appender,
     client: BlockingClient,
+    max_record_bytes: u32,
 }
 
 impl fmt::Debug for StreamWriter {
@@ -160,6 +172,18 @@ impl Writer for StreamWriter {
 
     fn complete_fences(&mut self) -> Result<(), SeamError> {
         self.client.run(self.appender.pad())
+    }
+
+    fn warning(&mut self) -> Result<Option<String>, SeamError> {
+        let info = self
+            .client
+            .run(async { Ok(self.appender.stream.get_info().await?) })?;
+        let connection = &self.client.connection;
+        let limit = connection.message_limit(&info.config);
+        let shortage = connection.redundancy(info.config.num_replicas).shortage();
+        Ok(limit
+            .conflict_with_records(self.max_record_bytes)
+            .or(shortage))
     }
 }
 

@@ -5,7 +5,9 @@
 
 use crate::address::Address;
 use anyhow::{Result, anyhow};
+use async_nats::jetstream::stream::Config;
 use async_nats::{Client, ClientError, ConnectErrorKind, Event, ServerError};
+use dovetail_log::{COPIES, MessageLimit, Redundancy};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -40,6 +42,33 @@ impl Connection {
             name: address.name,
             failure,
         })
+    }
+
+    /// The limit for the messages of a `stream`.
+    pub(crate) fn message_limit(&self, stream: &Config) -> MessageLimit {
+        let of_server = MessageLimit {
+            bytes: self.client.max_payload() as u64,
+            setting: "max_payload",
+        };
+        // In NATS, 0 and -1 mean no limit.
+        match u64::try_from(stream.max_message_size) {
+            Ok(bytes @ 1..) => of_server.min(MessageLimit {
+                bytes,
+                setting: "max_msg_size",
+            }),
+            _ => of_server,
+        }
+    }
+
+    /// Compares the `copies` of a stream with what the servers could keep.
+    pub(crate) fn redundancy(&self, copies: usize) -> Redundancy {
+        // A server does not tell how large its cluster is. One with fewer than three servers survives no failure.
+        let is_clustered = self.client.server_info().cluster.is_some();
+        Redundancy {
+            copies,
+            brokers: if is_clustered { COPIES } else { 1 },
+            remedy: "Set num_replicas of each stream to 3",
+        }
     }
 
     /// Adds the cause to the `error` of a request, if it is known.

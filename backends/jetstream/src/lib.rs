@@ -21,7 +21,7 @@ use async_nats::jetstream::context::{
     CreateStreamError, CreateStreamErrorKind, GetStreamErrorKind, PublishError, PublishErrorKind,
 };
 use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectStore};
+use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectMetadata, ObjectStore};
 use async_nats::jetstream::stream::{
     Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
 };
@@ -30,8 +30,8 @@ use async_nats::{HeaderMap, RequestErrorKind};
 use bucket::Contents;
 use bytes::Bytes;
 use dovetail_log::{
-    Announcement, Broker, Confirmation, Extent, Invalid, Message, Messages, Pieces, Requests,
-    Retention, StoredSnapshot, Writer,
+    Announcement, Broker, COPIES, Confirmation, Extent, Invalid, Message, MessageLimit, Messages,
+    Pieces, Redundancy, Requests, Retention, StoredSnapshot, Writer,
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
@@ -42,8 +42,6 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{sleep, timeout};
 
-/// The number of copies of the log and of its snapshots, if there are enough NATS servers.
-const COPIES: usize = 3;
 /// The time between two checks of the connection to NATS.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for another primary to answer.
@@ -52,10 +50,17 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const QUESTIONS: usize = 10;
 /// Bytes of a snapshot that are read at a time.
 const PIECE_BYTES: usize = 256 << 10;
+/// Bytes of a snapshot that go into one message, if the server accepts as many.
+const CHUNK_BYTES: u64 = 128 << 10;
 /// How long a download waits for a piece. The client would wait forever for one that was removed meanwhile.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A primary that starts during an upload takes it for an interrupted one.
 const PIECES_REMOVED: &str = "another server has removed pieces of the new snapshot";
+/// How the versions of NATS say that they cannot place the replicas of a new stream.
+const NO_ROOM: [ErrorCode; 2] = [
+    ErrorCode::INSUFFICIENT_RESOURCES,
+    ErrorCode::CLUSTER_NO_PEERS,
+];
 
 /// A handle to the log in NATS: its stream of messages, and its object store with snapshots.
 #[derive(Clone)]
@@ -92,9 +97,14 @@ impl JetStream {
         let stream = match context.get_or_create_stream(config(COPIES)).await {
             Ok(stream) => stream,
             // A NATS server outside a cluster cannot keep several copies.
-            Err(error) if refuses_replicas(&error) => {
+            Err(error) if code_of(&error) == Some(ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED) => {
                 let stream = context.get_or_create_stream(config(1)).await;
                 stream.context("cannot create the stream")?
+            }
+            Err(error) if code_of(&error).is_some_and(|code| NO_ROOM.contains(&code)) => {
+                let text =
+                    "the cluster has too few servers with room for three replicas, so start more";
+                return Err(error).context(text);
             }
             Err(error) => return Err(error).context("cannot open the stream"),
         };
@@ -151,6 +161,14 @@ impl JetStream {
         })
     }
 
+    /// The present settings of the stream of changes, and of the stream below the object store.
+    async fn settings(&self) -> Result<[Config; 2]> {
+        let changes = self.context.get_stream(&self.name).await?;
+        let store = format!("OBJ_{}", bucket(&self.name));
+        let store = self.context.get_stream(store).await?;
+        Ok([changes, store].map(|stream| stream.cached_info().config.clone()))
+    }
+
     async fn contents(&self) -> Result<Contents> {
         let contents = Contents::read(&self.context, bucket(&self.name)).await;
         contents.context("cannot list the snapshots")
@@ -204,13 +222,10 @@ impl Broker for JetStream {
     }
 
     async fn retention(&self) -> Result<Retention> {
-        let changes = self.context.get_stream(&self.name).await?;
-        let changes = &changes.cached_info().config;
-        let store = format!("OBJ_{}", bucket(&self.name));
-        let store = self.context.get_stream(store).await?;
+        let [changes, store] = self.settings().await?;
 
         // In NATS, 0 and -1 mean no limit.
-        let ages = [changes.max_age, store.cached_info().config.max_age];
+        let ages = [changes.max_age, store.max_age];
         let age = ages.into_iter().filter(|age| !age.is_zero()).min();
         // With the policy `new`, a full stream deletes nothing.
         let limit = |value: i64| match u64::try_from(value) {
@@ -222,6 +237,18 @@ impl Broker for JetStream {
             bytes: limit(changes.max_bytes),
             messages: limit(changes.max_messages),
         })
+    }
+
+    async fn message_limit(&self) -> Result<MessageLimit> {
+        let [changes, store] = self.settings().await?;
+        let limit = |stream| self.connection.message_limit(stream);
+        Ok(limit(&changes).min(limit(&store)))
+    }
+
+    async fn redundancy(&self) -> Result<Option<Redundancy>> {
+        let [changes, store] = self.settings().await?;
+        let copies = changes.num_replicas.min(store.num_replicas);
+        Ok(Some(self.connection.redundancy(copies)))
     }
 
     async fn extent(&self) -> Result<Extent> {
@@ -285,7 +312,13 @@ impl Broker for JetStream {
         name: &str,
         mut content: impl AsyncRead + Unpin,
     ) -> Result<StoredSnapshot> {
-        let object = self.snapshots.put(name, &mut content).await;
+        let chunk_bytes = self.message_limit().await?.fit(CHUNK_BYTES)?;
+        let metadata = ObjectMetadata {
+            name: name.to_owned(),
+            chunk_size: Some(chunk_bytes.try_into()?),
+            ..ObjectMetadata::default()
+        };
+        let object = self.snapshots.put(metadata, &mut content).await;
         let object = object.map_err(|error| self.connection.explain(anyhow!("{error}")))?;
         ensure!(
             self.contents().await?.has_all_pieces(&object),
@@ -456,13 +489,11 @@ fn bucket(name: &str) -> String {
     format!("{name}-snapshots")
 }
 
-/// Whether the server has refused a stream only because it should have several replicas.
-fn refuses_replicas(error: &CreateStreamError) -> bool {
+/// Why the server has refused a stream, if it has answered.
+fn code_of(error: &CreateStreamError) -> Option<ErrorCode> {
     match error.kind() {
-        CreateStreamErrorKind::JetStream(error) => {
-            error.error_code() == ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED
-        }
-        _ => false,
+        CreateStreamErrorKind::JetStream(error) => Some(error.error_code()),
+        _ => None,
     }
 }
 

@@ -4,16 +4,23 @@ use crate::client::Topic;
 use crate::connection_error::ConnectionError;
 use crate::security;
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_log::MessageLimit;
 use percent_encoding::percent_decode_str;
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::KafkaError;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 const SHAPE: &str = "a Kafka address must be kafka://host:port, several separated by commas, and may end with \
     ?property=value&property=value";
+
+/// The property with which librdkafka limits the size of a message.
+const MESSAGE_LIMIT: &str = "message.max.bytes";
+/// How much a consumer fetches at a time.
+const FETCH_BYTES: u64 = 1 << 20;
 
 /// Other names of the properties that this crate reads or sets. If both names were set, either value could win.
 const ALIASES: [(&str, &str); 5] = [
@@ -119,6 +126,20 @@ impl Address {
         ConnectionError::new(Arc::clone(&self.has_worked))
     }
 
+    /// The number of different brokers in the address.
+    pub(crate) fn broker_count(&self) -> usize {
+        let brokers = self.config.get("bootstrap.servers").unwrap_or_default();
+        brokers.split(',').collect::<BTreeSet<_>>().len()
+    }
+
+    /// The limit that the operator has given to librdkafka, if any.
+    pub(crate) fn message_limit(&self) -> Option<MessageLimit> {
+        Some(MessageLimit {
+            bytes: self.config.get(MESSAGE_LIMIT)?.parse().ok()?,
+            setting: MESSAGE_LIMIT,
+        })
+    }
+
     pub(crate) fn topic(&self, topic: Topic) -> String {
         let ending = match topic {
             Topic::Changes => "changes",
@@ -137,6 +158,11 @@ impl Address {
     }
 
     pub(crate) fn consumer_config(&self) -> ClientConfig {
+        // librdkafka refuses a consumer that fetches less than its limit on a message.
+        let fetch_bytes = self
+            .message_limit()
+            .map_or(FETCH_BYTES, |limit| limit.bytes.max(FETCH_BYTES));
+
         let mut config = self.config();
         config
             // librdkafka needs the name of a group. No consumer joins it, or commits an offset.
@@ -146,7 +172,7 @@ impl Address {
             .set("auto.offset.reset", "error")
             .set("enable.partition.eof", "true")
             .set("fetch.wait.max.ms", "100")
-            .set("fetch.max.bytes", "1048576")
+            .set("fetch.max.bytes", fetch_bytes.to_string())
             .set("queued.max.messages.kbytes", "8192")
             .set("fetch.queue.backoff.ms", "10");
         config

@@ -4,7 +4,7 @@ use crate::address::Address;
 use crate::connection_error::{ConnectionError, name_missing_acl};
 use crate::topics::{self, Admin, Settings};
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_log::Retention;
+use dovetail_log::{MessageLimit, Redundancy, Retention};
 use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -49,6 +49,8 @@ impl Topic {
 pub struct KafkaConnector {
     address: Address,
     keys: Rc<Keys>,
+    /// The limit that any client has read last. A new writer uses it, so that a takeover need not wait for the controller.
+    last_limit: Rc<Cell<MessageLimit>>,
 }
 
 impl KafkaConnector {
@@ -61,6 +63,7 @@ impl KafkaConnector {
         let connector = Self {
             address,
             keys: Rc::new(keys),
+            last_limit: Rc::new(Cell::new(MessageLimit::NONE)),
         };
         Client::new(&connector)?;
         Ok(connector)
@@ -86,6 +89,7 @@ pub(crate) struct Client {
     /// Reads single records and offsets, for one task at a time.
     probe: Arc<Mutex<Reader>>,
     keys: Rc<Keys>,
+    pub(crate) last_limit: Rc<Cell<MessageLimit>>,
     /// The offset that each topic is known to have reached.
     ends: [Cell<i64>; Topic::ALL.len()],
     /// The retention of the log, and when it was read.
@@ -102,7 +106,11 @@ impl fmt::Debug for Client {
 
 impl Client {
     pub(crate) fn new(connector: &KafkaConnector) -> Result<Self> {
-        let KafkaConnector { address, keys } = connector.clone();
+        let KafkaConnector {
+            address,
+            keys,
+            last_limit,
+        } = connector.clone();
         let mut probe = address.consumer_config();
         // The next read would wait for the end of the last fetch.
         probe.set("fetch.wait.max.ms", "1");
@@ -116,6 +124,7 @@ impl Client {
             connection_error,
             probe: Arc::new(Mutex::new(Reader::new(&probe)?)),
             keys,
+            last_limit,
             address,
             ends: Default::default(),
             retention: Cell::default(),
@@ -198,7 +207,13 @@ impl Client {
         for topic in &missing {
             let name = self.address.topic(*topic);
             self.ensure_visible(&name).await?;
-            let created = topics::create(&self.admin, &name, 1, &[("cleanup.policy", "delete")]);
+            let created = topics::create(
+                &self.admin,
+                &self.address,
+                &name,
+                1,
+                &[("cleanup.policy", "delete")],
+            );
             let created = created.await;
             created.with_context(|| format!("cannot create the topic {name}"))?;
         }
@@ -228,14 +243,40 @@ impl Client {
             return retention;
         }
 
-        let of = async |topic| {
-            let settings = Settings::read(&self.admin, &self.address.topic(topic)).await;
-            settings.unwrap_or_default().retention()
-        };
-        let mut retention = of(Topic::Changes).await;
-        retention.age = retention.age.min(of(Topic::Snapshots).await.age);
+        let [changes, snapshots] = self.settings().await;
+        let mut retention = changes.retention();
+        retention.age = retention.age.min(snapshots.retention().age);
         self.retention.set(Some((retention, Instant::now())));
         retention
+    }
+
+    /// The settings of the topics of the changes and the snapshots, as far as the brokers show them.
+    async fn settings(&self) -> [Settings; 2] {
+        let of = async |topic| {
+            let settings = Settings::read(&self.admin, &self.address.topic(topic)).await;
+            settings.unwrap_or_default()
+        };
+        [of(Topic::Changes).await, of(Topic::Snapshots).await]
+    }
+
+    /// The lowest of the limits that librdkafka and the topics put on a message.
+    pub(crate) async fn message_limit(&self) -> MessageLimit {
+        let settings = self.settings().await;
+        let of_topics = settings.iter().filter_map(Settings::message_limit);
+        let lowest = of_topics.chain(self.address.message_limit()).min();
+        self.last_limit.set(lowest.unwrap_or(MessageLimit::NONE));
+        self.last_limit.get()
+    }
+
+    pub(crate) async fn redundancy(&self) -> Result<Option<Redundancy>> {
+        let probe = Arc::clone(&self.probe).lock_owned().await;
+        let names = Topic::ALL.map(|topic| self.address.topic(topic));
+        let look = move || {
+            let describe = |name: &String| probe.consumer().fetch_metadata(Some(name), TIMEOUT);
+            let answers: Vec<_> = names.iter().map(describe).collect::<Result<_, _>>()?;
+            Ok(topics::redundancy(&answers))
+        };
+        self.reached(spawn_blocking(look).await?)
     }
 
     /// The offsets that the topic has now. Fails if it was replaced, because these clients may be unable to read the new one.

@@ -39,8 +39,8 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use client::{Client, Topic, header};
 use dovetail_log::{
-    Announcement, Broker, Extent, Invalid, Message, Messages, Pieces, Requests, Retention,
-    StoredSnapshot,
+    Announcement, Broker, Extent, Invalid, Message, MessageLimit, Messages, Pieces, Redundancy,
+    Requests, Retention, StoredSnapshot,
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
@@ -105,6 +105,14 @@ impl Broker for Kafka {
         Ok(self.0.retention().await)
     }
 
+    async fn message_limit(&self) -> Result<MessageLimit> {
+        Ok(self.0.message_limit().await)
+    }
+
+    async fn redundancy(&self) -> Result<Option<Redundancy>> {
+        self.0.redundancy().await
+    }
+
     async fn extent(&self) -> Result<Extent> {
         let offsets = self.0.offsets(Topic::Changes).await?;
         Ok(Extent {
@@ -155,7 +163,7 @@ impl Broker for Kafka {
     }
 
     async fn writer(&self) -> Result<KafkaWriter> {
-        let writer = KafkaWriter::start(self.0.address()).await?;
+        let writer = KafkaWriter::start(self.0.address(), self.0.last_limit.get()).await?;
         let last = self.last_announcement().await?;
         writer.set_last_announcement(last.map(|(sequence, _)| sequence));
         Ok(writer)

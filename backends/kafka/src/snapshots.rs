@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
-/// The length of a piece. Brokers refuse records of more than 1 MB by default.
+/// The length of a piece, if the topic accepts it. Brokers refuse records of more than 1 MB by default.
 const PIECE_BYTES: u64 = 512 << 10;
 /// The header with the position of a piece's first byte in the snapshot.
 const PIECE_AT: &str = "Dovetail-Piece";
@@ -25,12 +25,13 @@ pub(crate) async fn put(
     mut content: impl AsyncRead + Unpin,
 ) -> Result<StoredSnapshot> {
     let key = format!("{name}:{}", client.new_key());
+    let piece_bytes = client.message_limit().await.fit(PIECE_BYTES)?;
     let mut first = None;
     let mut bytes = 0;
     loop {
         let mut piece = Vec::new();
         let len = (&mut content)
-            .take(PIECE_BYTES)
+            .take(piece_bytes)
             .read_to_end(&mut piece)
             .await?;
         if len == 0 {

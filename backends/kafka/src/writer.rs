@@ -9,7 +9,7 @@ use crate::client::{TIMEOUT, Topic, headers};
 use crate::connection_error::{explain_registration, name_missing_acl};
 use crate::{LAST_ANNOUNCEMENT, sequence_of};
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dovetail_log::{Confirmation, Message, Writer};
+use dovetail_log::{Confirmation, Message, MessageLimit, Writer};
 use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord, Producer as _};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,6 +19,8 @@ use tokio::sync::oneshot;
 
 /// How long a transaction stays open. No reader waits for its end, but the brokers abort one that takes a minute.
 pub(crate) const TRANSACTION_TIME: Duration = Duration::from_secs(1);
+/// librdkafka's default for `batch.size`.
+const BATCH_BYTES: u64 = 1_000_000;
 
 /// A message on its way to the thread.
 struct Job {
@@ -36,8 +38,13 @@ pub struct KafkaWriter {
 
 impl KafkaWriter {
     /// Returns when the brokers have fenced all earlier writers.
-    pub(crate) async fn start(address: &Address) -> Result<Self> {
-        let producer: FutureProducer = address.writer_config().create()?;
+    pub(crate) async fn start(address: &Address, limit: MessageLimit) -> Result<Self> {
+        let mut config = address.writer_config();
+        // Kafka limits the size of a batch, and not that of its records.
+        if config.get("batch.size").is_none() {
+            config.set("batch.size", limit.fit(BATCH_BYTES)?.to_string());
+        }
+        let producer: FutureProducer = config.create()?;
         let topic = address.topic(Topic::Changes);
         let commits = address.commits;
         let (jobs, queue) = channel();

@@ -4,6 +4,7 @@
 
 #![expect(async_fn_in_trait, reason = "all futures stay on one thread")]
 
+use crate::limits::{MessageLimit, Redundancy};
 use crate::message::{Announcement, Invalid, Message};
 use crate::requests::Requests;
 use anyhow::Result;
@@ -78,6 +79,14 @@ pub trait Broker: Clone + 'static {
     async fn ensure_current(&self) -> Result<()>;
     /// How much the broker keeps, as far as this server can find out.
     async fn retention(&self) -> Result<Retention>;
+    /// The broker's limit on the size of a message. The publisher cuts the changes to fit it.
+    async fn message_limit(&self) -> Result<MessageLimit> {
+        Ok(MessageLimit::NONE)
+    }
+    /// How many copies of the log there are. `None` if the broker does not tell.
+    async fn redundancy(&self) -> Result<Option<Redundancy>> {
+        Ok(None)
+    }
 
     /// Returns the first and the last sequence.
     async fn extent(&self) -> Result<Extent>;

@@ -14,14 +14,16 @@ use dovetail_base::DbIndex;
 use dovetail_core::psync::ReplicationId;
 use dovetail_seam::replication::{Boundary, Epoch};
 
-/// The target size of a message. It is well below 1 MiB, because brokers refuse larger messages.
-const MESSAGE_BYTES: u64 = 256 << 10;
+/// The size that no message reaches, even if the broker would accept it.
+pub(crate) const PAYLOAD_BYTES_MAX: u64 = 512 << 10;
 
 /// Buffers the replication stream and cuts it into messages.
 #[derive(Debug)]
 pub(crate) struct Cutter {
     id: ReplicationId,
     epoch: Option<Epoch>,
+    /// The target size of a message. One with a long change can be almost twice as large.
+    message_bytes: u64,
     /// The bytes that are in no message yet. Messages share this buffer, so a cut copies nothing.
     pending: Bytes,
     /// The offset of the first pending byte.
@@ -37,12 +39,19 @@ pub(crate) struct Cutter {
 }
 
 impl Cutter {
-    /// A cutter for a stream that continues at `start`, where `db` is selected. Its messages have `epoch`.
-    pub(crate) fn new(start: Position, db: DbIndex, epoch: Option<Epoch>) -> Self {
+    /// A cutter for a stream that continues at `start`, where `db` is selected. Its messages have `epoch`, and less than
+    /// `payload_bytes` of changes.
+    pub(crate) fn new(
+        start: Position,
+        db: DbIndex,
+        epoch: Option<Epoch>,
+        payload_bytes: u64,
+    ) -> Self {
         let offset = start.offset;
         Self {
             id: start.id,
             epoch,
+            message_bytes: payload_bytes / 2,
             pending: Bytes::new(),
             start: offset,
             complete: Boundary { offset, db },
@@ -81,7 +90,7 @@ impl Cutter {
 
     /// Records the end of a change. If that change would overfill the message, cuts the message before it.
     fn add_boundary(&mut self, boundary: Boundary, out: &mut Vec<Changes>) {
-        if self.complete.offset > self.start && boundary.offset - self.start > MESSAGE_BYTES {
+        if self.complete.offset > self.start && boundary.offset - self.start > self.message_bytes {
             self.cut(out);
         }
         self.complete = boundary;
@@ -91,7 +100,7 @@ impl Cutter {
     fn search_before(&mut self, end: u64, out: &mut Vec<Changes>) -> Result<()> {
         let mut search = match self.search.take() {
             Some(search) => search,
-            None if end < self.complete.offset + 2 * MESSAGE_BYTES => return Ok(()),
+            None if end < self.complete.offset + 2 * self.message_bytes => return Ok(()),
             None => Scanner::new(self.complete),
         };
 
@@ -128,13 +137,13 @@ impl Cutter {
     /// Cuts messages off the front of a long change, until less than two messages' worth remains before offset
     /// `end`.
     fn cut_long_change(&mut self, end: u64, out: &mut Vec<Changes>) {
-        while end - self.start >= 2 * MESSAGE_BYTES {
+        while end - self.start >= 2 * self.message_bytes {
             let part = if std::mem::replace(&mut self.is_inside_change, true) {
                 Part::Middle
             } else {
                 Part::First
             };
-            self.emit(self.start + MESSAGE_BYTES, part, self.db, out);
+            self.emit(self.start + self.message_bytes, part, self.db, out);
         }
     }
 
@@ -165,11 +174,15 @@ mod tests {
     const START: u64 = 50;
 
     fn cutter() -> Cutter {
+        cutter_for(PAYLOAD_BYTES_MAX)
+    }
+
+    fn cutter_for(payload_bytes: u64) -> Cutter {
         let position = Position {
             id: ReplicationId::draw(&mut Rng::new(1)),
             offset: START,
         };
-        Cutter::new(position, DbIndex(0), None)
+        Cutter::new(position, DbIndex(0), None, payload_bytes)
     }
 
     /// Changes, each with the database that is selected behind it.
@@ -215,7 +228,7 @@ mod tests {
         let mut joined = Vec::new();
         for message in messages {
             assert_eq!(message.start.offset, at);
-            assert!(message.bytes.len() as u64 <= 2 * MESSAGE_BYTES);
+            assert!(message.bytes.len() as u64 <= PAYLOAD_BYTES_MAX);
             if matches!(message.part, Part::Whole | Part::First) {
                 assert_eq!(place(at), Some(&(at, DbIndex(message.db))));
             }
@@ -250,8 +263,14 @@ mod tests {
     #[test]
     fn ends_of_changes_are_found_if_much_has_changed_at_once() {
         let whole: Vec<u8> = changes().into_iter().flat_map(|(bytes, _)| bytes).collect();
-        for step in [1000, 70_000, whole.len()] {
-            let mut cutter = cutter();
+        for (step, payload_bytes) in [
+            (1000, PAYLOAD_BYTES_MAX),
+            (70_000, PAYLOAD_BYTES_MAX),
+            (whole.len(), PAYLOAD_BYTES_MAX),
+            (1000, 95_001),
+            (whole.len(), 100_000),
+        ] {
+            let mut cutter = cutter_for(payload_bytes);
             let mut messages = Vec::new();
             let mut offset = START;
             for piece in whole.chunks(step) {
@@ -268,6 +287,8 @@ mod tests {
                 cutter.add(received, &mut messages).unwrap();
             }
             check(&messages);
+            let fits = |message: &Changes| (message.bytes.len() as u64) < payload_bytes;
+            assert!(messages.iter().all(fits));
         }
     }
 

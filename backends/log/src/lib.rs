@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `broker` | the trait that each broker implements in a package of its own |
+//! | `limits` | the broker's limit on the size of a message, and its number of copies |
 //! | `publisher` | writes the changes of a primary to the log |
 //! | `admission` | decides whether a primary may write to the log |
 //! | `fencing` | whether another primary has replaced this server in the log, also after a restart |
@@ -30,6 +31,7 @@ mod control;
 mod cutter;
 mod fencing;
 mod follower;
+mod limits;
 mod log;
 mod message;
 mod pacing;
@@ -44,6 +46,7 @@ mod tail;
 pub use broker::{
     Broker, Confirmation, Extent, Messages, Pieces, Retention, StoredSnapshot, Writer,
 };
+pub use limits::{COPIES, MessageLimit, Redundancy};
 pub use message::{Announcement, Changes, Invalid, Message, Part, Position};
 pub use requests::Requests;
 

@@ -10,8 +10,9 @@
 use crate::admission::{Admitted, Attempt, admit, readmit, unchanged_end};
 use crate::broker::{Broker, Confirmation, StoredSnapshot, Writer};
 use crate::control::Control;
-use crate::cutter::Cutter;
+use crate::cutter::{Cutter, PAYLOAD_BYTES_MAX};
 use crate::fencing::Claim;
+use crate::limits::{MessageLimit, Redundancy};
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pacing::Pacing;
@@ -55,6 +56,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 const SNAPSHOT_INTERVAL_BYTES: u64 = 128 << 20;
 /// So many failed inspections in a row raise the alert. Fewer can come from a broker that changes its leader.
 const FAILED_INSPECTIONS_MAX: u32 = 5;
+const SINGLE_COPY: &str =
+    "The log has a single copy, because there is one broker. The loss of its disk loses the log";
 const FUTILE_SNAPSHOTS: &str = "Followers keep asking for a new snapshot, so this server writes them less and less often. \
     The broker may delete a snapshot, or the changes after it, before a follower has read them. Raise its retention";
 const FUTILE_RENEWAL: &str = "There is no new snapshot in the log: the broker deletes each one, or the changes after it, \
@@ -141,6 +144,7 @@ struct Beginning {
     announced_at: u64,
     /// The size of the last snapshot in bytes.
     snapshot_bytes: u64,
+    payload_bytes: u64,
 }
 
 /// Writes the changes of a primary to the log, until an error makes it start over.
@@ -154,6 +158,8 @@ struct Publisher<'a, B: Broker> {
     /// The epoch of this primary, if it leads a linearizable shard.
     epoch: Option<Epoch>,
     cutter: Cutter,
+    /// The size that the cutter's messages do not reach.
+    payload_bytes: u64,
     /// Messages that wait for room among the unconfirmed ones.
     queued: VecDeque<Changes>,
     /// The end of the changes that the log has confirmed.
@@ -189,6 +195,8 @@ struct Publisher<'a, B: Broker> {
     /// How many inspections in a row have failed.
     failed_inspections: u32,
     renewal: Renewal,
+    /// What the last inspection has found.
+    redundancy: Option<Redundancy>,
 }
 
 /// Writes changes to the log until an error. Returns `Ok` at once if the log refuses this server.
@@ -199,6 +207,7 @@ async fn publish<B: Broker>(
 ) -> Result<()> {
     let open = B::open(client);
     let log = control.watch("its servers do not answer", open).await?;
+    let payload_bytes = choose_payload_bytes(control, log.message_limit().await?)?;
     let cause = "this server waits for the broker, or for the answer of another primary";
     let Some(Admitted {
         end,
@@ -240,6 +249,7 @@ async fn publish<B: Broker>(
                 last_snapshot: last_snapshot.clone(),
                 announced_at: announced_at.unwrap_or(0),
                 snapshot_bytes,
+                payload_bytes,
             }
         }
         Answer::Snapshot(position, snapshot_end) => {
@@ -265,7 +275,8 @@ async fn publish<B: Broker>(
 
             // This snapshot also serves the followers that have asked for one meanwhile.
             let stored = Stored { position, object };
-            let beginning = begin_with_snapshot(&log, &mut writer, &end, stored, epoch).await?;
+            let beginning =
+                begin_with_snapshot(&log, &mut writer, &end, stored, epoch, payload_bytes).await?;
             requests.take_snapshot_request();
             beginning
         }
@@ -279,6 +290,18 @@ async fn publish<B: Broker>(
     publisher.run().await
 }
 
+/// The size that no message may reach. Tells the operator if the broker's `limit` lowers it.
+fn choose_payload_bytes(control: &Control, limit: MessageLimit) -> Result<u64> {
+    let payload_bytes = limit.fit(PAYLOAD_BYTES_MAX)?;
+    if payload_bytes < PAYLOAD_BYTES_MAX {
+        let MessageLimit { bytes, setting } = limit;
+        control.note(format!(
+            "The broker limits messages to {bytes} bytes, so the log uses smaller ones. Raise {setting} if it falls behind"
+        ));
+    }
+    Ok(payload_bytes)
+}
+
 /// Announces a snapshot from which the log starts over, whatever it held before.
 async fn begin_with_snapshot(
     log: &impl Broker,
@@ -286,6 +309,7 @@ async fn begin_with_snapshot(
     end: &End,
     Stored { position, object }: Stored,
     epoch: Option<Epoch>,
+    payload_bytes: u64,
 ) -> Result<Beginning> {
     let sequence = unchanged_end(log, end.position).await?.last + 1;
     let announcement = Announcement {
@@ -313,6 +337,7 @@ async fn begin_with_snapshot(
         last_snapshot: Some(announcement),
         announced_at: sequence,
         snapshot_bytes: object.bytes,
+        payload_bytes,
     })
 }
 
@@ -350,7 +375,13 @@ impl<'a, B: Broker> Publisher<'a, B> {
             source,
             id: start.id,
             epoch: start.epoch,
-            cutter: Cutter::new(position, DbIndex(start.db), start.epoch),
+            cutter: Cutter::new(
+                position,
+                DbIndex(start.db),
+                start.epoch,
+                start.payload_bytes,
+            ),
+            payload_bytes: start.payload_bytes,
             queued: VecDeque::new(),
             confirmed: start.confirmed,
             next_sequence: start.next_sequence,
@@ -371,13 +402,17 @@ impl<'a, B: Broker> Publisher<'a, B> {
             inspection: FuturesOrdered::new(),
             failed_inspections: 0,
             renewal: Renewal::default(),
+            redundancy: None,
         }
     }
 
-    /// Reports that changes reach the log. That ends all earlier problems, except for snapshots that help no follower.
+    /// Reports that changes reach the log. That ends all earlier problems, except for snapshots that help no follower,
+    /// and for missing copies.
     fn report_publishing(&self) {
         if self.pacing.is_futile() {
             let problem = FUTILE_SNAPSHOTS.to_owned();
+            self.control.report_problem("publishing", problem);
+        } else if let Some(problem) = self.redundancy.and_then(Redundancy::shortage) {
             self.control.report_problem("publishing", problem);
         } else {
             self.control.report_state("publishing");
@@ -503,7 +538,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
     /// Recovers from an unconfirmed message: waits until the log is reachable, and resends what it lacks.
     ///
     /// # Errors
-    /// When the log does not end with a message of this server.
+    /// When the log does not end with a message of this server, or the changes must be cut into smaller messages.
     async fn recover(&mut self, error: &anyhow::Error) -> Result<()> {
         // This error explains the failed inspections too.
         self.failed_inspections = 0;
@@ -530,6 +565,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             let error = match self.find_end_again().await? {
                 Attempt::Found(end) => {
                     self.confirm_up_to(&end)?;
+                    self.ensure_messages_fit().await?;
                     match self.resend_after(&end).await {
                         Ok(()) => return Ok(()),
                         Err(error) => error,
@@ -584,6 +620,18 @@ impl<'a, B: Broker> Publisher<'a, B> {
         Ok(())
     }
 
+    /// Fails if the broker has lowered its limit, because it would refuse the same message for ever.
+    async fn ensure_messages_fit(&self) -> Result<()> {
+        // If the broker has failed again, the next attempt asks once more.
+        let limit = self.log.message_limit().await.unwrap_or(MessageLimit::NONE);
+        ensure!(
+            limit.fit(self.payload_bytes)? == self.payload_bytes,
+            "the broker has lowered {}",
+            limit.setting
+        );
+        Ok(())
+    }
+
     /// Sends all unconfirmed messages again, with the sequences that follow `end`.
     async fn resend_after(&mut self, end: &End) -> Result<()> {
         self.next_sequence = end.last + 1;
@@ -626,6 +674,18 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
     }
 
+    /// Reports a change in the number of copies, or in the number of brokers that could keep one.
+    fn on_redundancy(&mut self, found: Option<Redundancy>) {
+        let former = std::mem::replace(&mut self.redundancy, found);
+        let shortage = found.and_then(Redundancy::shortage);
+        if shortage != former.and_then(Redundancy::shortage) && !self.is_waiting {
+            self.report_publishing();
+        }
+        if found != former && shortage.is_none() && found.is_some_and(|found| found.copies == 1) {
+            self.control.warn(SINGLE_COPY.to_owned());
+        }
+    }
+
     /// Starts a snapshot if the broker has deleted the last one, or will do so.
     ///
     /// # Errors
@@ -636,7 +696,12 @@ impl<'a, B: Broker> Publisher<'a, B> {
             self.report_publishing();
         }
 
-        let Inspection { finding, reopened } = inspection;
+        let Inspection {
+            finding,
+            redundancy,
+            reopened,
+        } = inspection;
+        self.on_redundancy(redundancy);
         ensure!(
             finding != Finding::Replaced,
             "it was deleted, or replaced by an older one"

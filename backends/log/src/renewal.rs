@@ -4,6 +4,7 @@
 //! used up, or else when the snapshot is gone.
 
 use crate::broker::{Broker, Retention};
+use crate::limits::Redundancy;
 use crate::message::Announcement;
 use anyhow::Result;
 use std::time::Duration;
@@ -44,6 +45,7 @@ pub(crate) enum Finding {
 /// The result of [`inspect`].
 pub(crate) struct Inspection<B> {
     pub(crate) finding: Finding,
+    pub(crate) redundancy: Option<Redundancy>,
     /// A new handle, if the former one has failed.
     pub(crate) reopened: Option<B>,
 }
@@ -55,8 +57,11 @@ pub(crate) async fn inspect<B: Broker>(
     written: Written,
 ) -> Result<Inspection<B>> {
     if let Ok(finding) = examine(&log, &written).await {
-        let reopened = None;
-        return Ok(Inspection { finding, reopened });
+        return Ok(Inspection {
+            finding,
+            redundancy: log.redundancy().await?,
+            reopened: None,
+        });
     }
 
     let log = B::open(client).await?;
@@ -67,8 +72,11 @@ pub(crate) async fn inspect<B: Broker>(
         finding = Finding::Lost;
     }
 
-    let reopened = Some(log);
-    Ok(Inspection { finding, reopened })
+    Ok(Inspection {
+        finding,
+        redundancy: log.redundancy().await?,
+        reopened: Some(log),
+    })
 }
 
 async fn examine(log: &impl Broker, written: &Written) -> Result<Finding> {

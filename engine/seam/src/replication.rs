@@ -334,6 +334,8 @@ pub struct LinkStatus {
 impl LinkStatus {
     /// The `state` of a link that refuses this server's changes until an operator intervenes.
     pub const REFUSED: &'static str = "refused";
+    /// The `state` of a link that takes this server's changes. Its `problem`, if it has one, does not stop them.
+    pub const PUBLISHING: &'static str = "publishing";
 }
 
 /// A message of a link for the server's log.

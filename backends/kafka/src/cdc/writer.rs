@@ -8,6 +8,7 @@ use crate::connection_error::{ConnectionError, explain_registration, name_missin
 use crate::topics::{self, Admin, Settings};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_cdc::{Claim, Writer};
+use dovetail_log::Redundancy;
 use dovetail_seam::cdc::{Batch, Record};
 use dovetail_seam::error::SeamError;
 use rdkafka::config::RDKafkaLogLevel;
@@ -228,6 +229,22 @@ impl TopicWriter {
         })
     }
 
+    fn read_warning(&self) -> Result<Option<String>> {
+        let admin: Admin = self.topic.address.config().create()?;
+        let settings = block_on(Settings::read(&admin, &self.topic.name))??;
+        let conflict = settings
+            .message_limit()
+            .and_then(|limit| limit.conflict_with_records(self.topic.max_record_bytes));
+
+        let describe = |name: &str| self.producer.0.client().fetch_metadata(Some(name), TIMEOUT);
+        let answers = [
+            describe(&self.topic.name)?,
+            describe(&self.topic.writers_topic())?,
+        ];
+        let shortage = topics::redundancy(&answers).and_then(Redundancy::shortage);
+        Ok(conflict.or(shortage))
+    }
+
     fn store_claim(&mut self, writer: &str, slots: Option<&str>) -> Result<()> {
         self.ends_of_claims.count_records(0, 1);
         let record = Record {
@@ -309,6 +326,10 @@ impl Writer for TopicWriter {
             .and_then(|()| self.store_claim(writer, None));
         removed.map_err(seam_error)
     }
+
+    fn warning(&mut self) -> Result<Option<String>, SeamError> {
+        self.read_warning().map_err(seam_error)
+    }
 }
 
 /// Creates the topic `name` if it is missing. Returns the number of its partitions.
@@ -338,8 +359,14 @@ fn ensure_topic(
             }
             Some(Code::UnknownTopicOrPartition) if !is_created => {
                 let admin: Admin = topic.address.config().create()?;
-                block_on(topics::create(&admin, name, partitions, settings))?
-                    .with_context(|| format!("cannot create the topic {name}"))?;
+                block_on(topics::create(
+                    &admin,
+                    &topic.address,
+                    name,
+                    partitions,
+                    settings,
+                ))?
+                .with_context(|| format!("cannot create the topic {name}"))?;
                 is_created = true;
             }
             // The brokers need a moment to learn of a new topic.

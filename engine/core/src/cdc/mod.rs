@@ -229,3 +229,10 @@ fn report_problem(server: &mut ServerState, problem: &str) {
         server.host.log(log_event::CDC.at(LogLevel::Warning), &line);
     }
 }
+
+fn report_warning(server: &mut ServerState, warning: Option<String>) {
+    if let Some(new) = server.stats.cdc_mut().set_warning(warning) {
+        let line = format!("The topic of change data capture is at risk. {new}");
+        server.host.log(log_event::CDC.at(LogLevel::Warning), &line);
+    }
+}

@@ -8,7 +8,7 @@ use super::large::LargeValues;
 use super::outbox::Outbox;
 use super::reader::add_whole;
 use super::snapshot::{Phase, Snapshot};
-use super::{half_buffer, report_problem};
+use super::{half_buffer, report_problem, report_warning};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::tiering::{HeldValue, fetch_soon};
@@ -120,6 +120,7 @@ impl Publisher {
                             .count_stored(batch.records, batch.bytes);
                     }
                 }
+                Event::Warning(warning) => report_warning(server, warning),
                 Event::Failed(error) => return Err(error),
             }
         }

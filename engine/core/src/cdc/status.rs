@@ -40,6 +40,8 @@ impl State {
 pub(crate) struct CdcStatus {
     state: State,
     problem: String,
+    /// A setting of the broker that puts the topic at risk.
+    warning: Option<String>,
     /// The keys that have left the journal, but have no records yet.
     pending_keys: usize,
     /// The time of the oldest change in a batch that is not stored yet, in unix milliseconds.
@@ -76,6 +78,7 @@ impl CdcStatus {
     pub(super) fn stand_by(&mut self) {
         self.state = State::Standby;
         self.problem.clear();
+        self.warning = None;
         self.pending_keys = 0;
         self.unstored_since_ms = None;
         self.memory = 0;
@@ -91,6 +94,13 @@ impl CdcStatus {
         // The text of a broker must not break a line of INFO.
         let problem = problem.replace(['\r', '\n'], " ");
         std::mem::replace(&mut self.problem, problem) != self.problem
+    }
+
+    /// Returns the warning if it is new.
+    pub(super) fn set_warning(&mut self, warning: Option<String>) -> Option<&str> {
+        let is_new = self.warning != warning;
+        self.warning = warning;
+        self.warning.as_deref().filter(|_| is_new)
     }
 
     pub(super) fn count_stored(&mut self, records: usize, bytes: usize) {
@@ -176,6 +186,7 @@ pub(crate) fn info(view: &View<'_, '_>, out: &mut InfoFields) {
         return;
     }
     out.put("cdc_problem", &status.problem);
+    out.put("cdc_warning", status.warning.as_deref().unwrap_or_default());
 
     let journal = ctx.keyspace.journal().map(|journal| journal.borrow());
     let pending_keys = status.pending_keys + journal.as_ref().map_or(0, |journal| journal.len());

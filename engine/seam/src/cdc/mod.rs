@@ -118,6 +118,8 @@ pub enum Event {
     Contested,
     /// The topic has stored the oldest batch that was not reported yet.
     Written,
+    /// A setting of the broker that puts the topic at risk, and its remedy. `None` ends an earlier warning.
+    Warning(Option<String>),
     /// The session has ended. The topic can contain any part of the batches that were not reported.
     Failed(SeamError),
 }

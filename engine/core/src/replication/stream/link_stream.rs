@@ -91,7 +91,7 @@ impl Replication {
         let mut status = self.link.as_ref()?.link.status();
 
         let lacks_majority = self.is_linearizable() && !self.is_replica() && !self.has_majority();
-        if lacks_majority && status.problem.is_empty() {
+        if lacks_majority && (status.problem.is_empty() || status.state == LinkStatus::PUBLISHING) {
             status.state = "waiting";
             NO_MAJORITY.clone_into(&mut status.problem);
         }
