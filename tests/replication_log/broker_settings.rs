@@ -130,7 +130,7 @@ fn capture_warns_of_a_low_limit_on_own_kafka() -> Result<()> {
 
 fn ensure_capture_warns(server: &Server, warning: &str) -> Result<()> {
     patiently(|| cdc::await_field(server, "cdc_warning", warning))?;
-    await_log(server, warning)?;
+    await_log(server, &format!("Alert (cdc-at-risk): {warning}"))?;
     cdc::await_field(server, "cdc_caught_up", "1")
 }
 

@@ -177,8 +177,8 @@ pub(super) static ALERTS: &[Row] = &[
         check: checks::replication_log,
         alert: AlertType {
             name: "replication-log",
-            meaning: "The replication log does not advance, for example because NATS JetStream or Kafka is unreachable. \
-                See [Monitor the log](replication-log.md#monitor-the-log).",
+            meaning: "The replication log does not advance, for example because NATS JetStream or Kafka is unreachable, \
+                or it has too few replicas. See [Monitor the log](replication-log.md#monitor-the-log).",
             remedy: "Fix the cause that the alert names. Check that the broker is running, and that this server can reach \
                 it.",
         },
@@ -191,6 +191,15 @@ pub(super) static ALERTS: &[Row] = &[
                 last minute. See [When the broker is slow or down](cdc.md#when-the-broker-is-slow-or-down).",
             remedy: "Check the broker and the network, and raise `cdc-buffer-size` if bursts of writes fill it. The topic \
                 then catches up by itself.",
+        },
+    },
+    Row {
+        check: |view| cdc::at_risk(view.ctx),
+        alert: AlertType {
+            name: "cdc-at-risk",
+            meaning: "Change data capture works, but the broker keeps too few replicas or would refuse a large record. See \
+                [Replicas and message sizes](brokers.md#replicas-and-message-sizes).",
+            remedy: "Change the setting that the alert names.",
         },
     },
     Row {

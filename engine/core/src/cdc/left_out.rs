@@ -50,3 +50,7 @@ pub(crate) const fn lagging(_: &ServerCtx<'_>) -> Option<String> {
 pub(crate) const fn omitting(_: &ServerCtx<'_>) -> Option<String> {
     None
 }
+
+pub(crate) const fn at_risk(_: &ServerCtx<'_>) -> Option<String> {
+    None
+}

@@ -33,7 +33,7 @@ mod schema;
 mod snapshot;
 mod status;
 
-pub(crate) use status::{CdcStatus, info, lagging, omitting, uncounted_memory};
+pub(crate) use status::{CdcStatus, at_risk, info, lagging, omitting, uncounted_memory};
 
 use crate::NEVER;
 use crate::cluster::settled_slots;

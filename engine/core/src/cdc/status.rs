@@ -295,6 +295,11 @@ pub(crate) fn lagging(ctx: &ServerCtx<'_>) -> Option<String> {
     }
 }
 
+/// The text of the alert for a setting of the broker that can stop the topic or lose its records.
+pub(crate) fn at_risk(ctx: &ServerCtx<'_>) -> Option<String> {
+    ctx.server.stats.cdc().warning.clone()
+}
+
 /// The text of the alert for data that the topic does not get.
 pub(crate) fn omitting(ctx: &ServerCtx<'_>) -> Option<String> {
     let text = "Change data capture has left out data in the last minute: a key is longer than 8 KiB, an element does not fit \
