@@ -110,6 +110,17 @@ fn a_limit_that_is_too_low_is_named_until_it_is_raised_on_jetstream() -> Result<
 }
 
 #[test]
+fn a_reload_of_nats_can_raise_the_limit_on_jetstream() -> Result<()> {
+    let nats = start_nats("max_payload: 4096")?;
+    let primary = launch(&At::nats(&nats))?.start()?;
+    await_log(&primary, "the broker limits messages to 4096 bytes")?;
+
+    std::fs::write(nats.dir().join("nats.conf"), "max_payload: 1048576")?;
+    nats.signal("HUP")?;
+    patiently(|| await_state(&primary, "publishing"))
+}
+
+#[test]
 fn capture_warns_of_a_low_limit_on_jetstream() -> Result<()> {
     let nats = start_nats("max_payload: 65536")?;
     let launch = launch(&At::nats(&nats))?.without("replication-log");

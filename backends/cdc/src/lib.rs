@@ -1,6 +1,7 @@
 //! The sink for change data capture that works with any message broker.
 //!
-//! Shape: a session is a thread that makes blocking calls to a [`Broker`], and a listing has a second thread. Each session is a
+//! Shape: a session is a thread that makes blocking calls to a [`Broker`], and a listing and the inspection of the settings have threads of their own.
+//! Each session is a
 //! *writer* with a name of its own, which the broker can fence for good. `claims` decides which writers must be fenced.
 //! Invariant: a writer ends with its first error. The engine then opens a new session and repairs the topic.
 
@@ -31,7 +32,8 @@ const GROUP_TIME: Duration = Duration::from_secs(1);
 const LISTING_RECORDS: usize = 256;
 /// A listing pauses while the engine has not taken this many parts.
 const LISTING_PARTS: usize = 16;
-/// How often a session checks whether the operator has removed the cause of a warning.
+/// How often a session reads the settings of the broker. It does so more often until it has found them in order.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The address of a topic. All calls block, and fail if the broker does not answer within some seconds.
@@ -50,6 +52,14 @@ pub trait Broker: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// When the topic cannot be read, or `out` is closed.
     fn list(&self, out: &mut Lister) -> Result<(), SeamError>;
+
+    /// A setting of the broker that puts the topic at risk, and its remedy.
+    ///
+    /// # Errors
+    /// When the settings cannot be read.
+    fn warning(&self) -> Result<Option<String>, SeamError> {
+        Ok(None)
+    }
 }
 
 /// A writer of a topic. The broker also keeps a table of claims, with at most one row for each writer.
@@ -92,14 +102,6 @@ pub trait Writer {
     /// When that fails.
     fn complete_fences(&mut self) -> Result<(), SeamError> {
         Ok(())
-    }
-
-    /// A setting of the broker that puts the topic at risk, and its remedy.
-    ///
-    /// # Errors
-    /// When the settings cannot be read.
-    fn warning(&mut self) -> Result<Option<String>, SeamError> {
-        Ok(None)
     }
 }
 
@@ -264,16 +266,16 @@ fn serve<B: Broker>(
     shared: &Arc<Shared>,
 ) -> Result<(), SeamError> {
     let mut writer = broker.connect(name)?;
+    let (_is_serving, end) = channel();
+    let inspected = Arc::clone(broker);
+    spawn("cdc-inspector", shared, move |shared| {
+        inspect(&*inspected, &end, shared);
+        Ok(())
+    });
+
     let mut group_bytes = GROUP_BYTES_MIN;
     let mut next = None;
-    let mut inspect_at = Some(Instant::now());
     loop {
-        if inspect_at.is_some_and(|due| due <= Instant::now()) {
-            let warning = writer.warning()?;
-            inspect_at = warning.is_some().then(|| Instant::now() + WARNING_INTERVAL);
-            shared.report(Event::Warning(warning));
-        }
-
         let request = next
             .take()
             .map_or_else(|| queue.recv_timeout(claims.until_renewal()), Ok);
@@ -306,6 +308,24 @@ fn serve<B: Broker>(
             Err(RecvTimeoutError::Disconnected) => return claims.release(&mut writer),
         }
         claims.renew_if_due(&mut writer)?;
+    }
+}
+
+/// Reports the broker's warnings until the sender of `end` is dropped. A slow or failed request must not disturb the writer.
+fn inspect(broker: &impl Broker, end: &Receiver<()>, shared: &Shared) {
+    loop {
+        let found = broker.warning();
+        let interval = match found {
+            Ok(None) => INSPECTION_INTERVAL,
+            Ok(Some(_)) | Err(_) => WARNING_INTERVAL,
+        };
+        if let Ok(warning) = found {
+            shared.report(Event::Warning(warning));
+        }
+
+        if end.recv_timeout(interval) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
     }
 }
 

@@ -12,6 +12,7 @@
 //! A purge disturbs no window, because the stream keeps its last sequence. But it removes the claim, and the server accepts a renewal
 //! only while the previous claim is still there.
 
+use crate::connection::redundancy;
 use crate::reader::Reader;
 use crate::{Address, Connection};
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -86,16 +87,26 @@ impl Broker for NatsTopic {
     fn connect(&self, name: &str) -> Result<StreamWriter, SeamError> {
         let client = BlockingClient::connect(&self.address)?;
         let appender = client.run(Appender::open(&client.connection, name))?;
-        Ok(StreamWriter {
-            appender,
-            client,
-            max_record_bytes: self.max_record_bytes,
-        })
+        Ok(StreamWriter { appender, client })
     }
 
     fn list(&self, out: &mut Lister) -> Result<(), SeamError> {
         let client = BlockingClient::connect(&self.address)?;
         client.run(list(&client.connection, out))
+    }
+
+    fn warning(&self) -> Result<Option<String>, SeamError> {
+        let client = BlockingClient::connect(&self.address)?;
+        let connection = &client.connection;
+        let stream = client.run(async {
+            let context = jetstream::new(connection.client.clone());
+            Ok(context.get_stream(&connection.name).await?)
+        })?;
+
+        let info = stream.cached_info();
+        let limit = connection.message_limit(&info.config);
+        let conflict = limit.conflict_with_records(self.max_record_bytes);
+        Ok(conflict.or_else(|| redundancy(info).shortage()))
     }
 }
 
@@ -133,7 +144,6 @@ fn seam_error(error: anyhow::Error) -> SeamError {
 pub struct StreamWriter {
     appender: Appender,
     client: BlockingClient,
-    max_record_bytes: u32,
 }
 
 impl fmt::Debug for StreamWriter {
@@ -172,18 +182,6 @@ impl Writer for StreamWriter {
 
     fn complete_fences(&mut self) -> Result<(), SeamError> {
         self.client.run(self.appender.pad())
-    }
-
-    fn warning(&mut self) -> Result<Option<String>, SeamError> {
-        let info = self
-            .client
-            .run(async { Ok(self.appender.stream.get_info().await?) })?;
-        let connection = &self.client.connection;
-        let limit = connection.message_limit(&info.config);
-        let shortage = connection.redundancy(info.config.num_replicas).shortage();
-        Ok(limit
-            .conflict_with_records(self.max_record_bytes)
-            .or(shortage))
     }
 }
 

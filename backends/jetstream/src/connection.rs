@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use anyhow::{Result, anyhow};
-use async_nats::jetstream::stream::Config;
+use async_nats::jetstream::stream::{Config, Info};
 use async_nats::{Client, ClientError, ConnectErrorKind, Event, ServerError};
 use dovetail_log::{COPIES, MessageLimit, Redundancy};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,18 @@ pub struct Connection {
     pub(crate) client: Client,
     pub(crate) name: String,
     failure: LastFailure,
+}
+
+/// Compares the copies of a `stream` with what the servers could keep.
+pub(crate) fn redundancy(stream: &Info) -> Redundancy {
+    // A server does not tell how large its cluster is. One with fewer than three servers survives no failure.
+    let cluster = stream.cluster.as_ref();
+    let is_clustered = cluster.is_some_and(|cluster| cluster.name.is_some());
+    Redundancy {
+        copies: stream.config.num_replicas,
+        brokers: if is_clustered { COPIES } else { 1 },
+        remedy: "Set num_replicas of each stream to 3",
+    }
 }
 
 impl Connection {
@@ -57,17 +69,6 @@ impl Connection {
                 setting: "max_msg_size",
             }),
             _ => of_server,
-        }
-    }
-
-    /// Compares the `copies` of a stream with what the servers could keep.
-    pub(crate) fn redundancy(&self, copies: usize) -> Redundancy {
-        // A server does not tell how large its cluster is. One with fewer than three servers survives no failure.
-        let is_clustered = self.client.server_info().cluster.is_some();
-        Redundancy {
-            copies,
-            brokers: if is_clustered { COPIES } else { 1 },
-            remedy: "Set num_replicas of each stream to 3",
         }
     }
 

@@ -23,7 +23,7 @@ use async_nats::jetstream::context::{
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectMetadata, ObjectStore};
 use async_nats::jetstream::stream::{
-    Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
+    Config, DiscardPolicy, Info, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
 };
 use async_nats::jetstream::{self, Context, ErrorCode};
 use async_nats::{HeaderMap, RequestErrorKind};
@@ -162,11 +162,11 @@ impl JetStream {
     }
 
     /// The present settings of the stream of changes, and of the stream below the object store.
-    async fn settings(&self) -> Result<[Config; 2]> {
+    async fn settings(&self) -> Result<[Info; 2]> {
         let changes = self.context.get_stream(&self.name).await?;
         let store = format!("OBJ_{}", bucket(&self.name));
         let store = self.context.get_stream(store).await?;
-        Ok([changes, store].map(|stream| stream.cached_info().config.clone()))
+        Ok([changes, store].map(|stream| stream.cached_info().clone()))
     }
 
     async fn contents(&self) -> Result<Contents> {
@@ -222,7 +222,7 @@ impl Broker for JetStream {
     }
 
     async fn retention(&self) -> Result<Retention> {
-        let [changes, store] = self.settings().await?;
+        let [changes, store] = self.settings().await?.map(|stream| stream.config);
 
         // In NATS, 0 and -1 mean no limit.
         let ages = [changes.max_age, store.max_age];
@@ -241,14 +241,19 @@ impl Broker for JetStream {
 
     async fn message_limit(&self) -> Result<MessageLimit> {
         let [changes, store] = self.settings().await?;
-        let limit = |stream| self.connection.message_limit(stream);
-        Ok(limit(&changes).min(limit(&store)))
+        let limit = |stream: Info| self.connection.message_limit(&stream.config);
+        let limit = limit(changes).min(limit(store));
+        if limit.fit(CHUNK_BYTES).is_err() {
+            // If the operator raises `max_payload` and reloads NATS, only new connections learn of it.
+            self.connection.client.force_reconnect().await?;
+        }
+        Ok(limit)
     }
 
     async fn redundancy(&self) -> Result<Option<Redundancy>> {
-        let [changes, store] = self.settings().await?;
-        let copies = changes.num_replicas.min(store.num_replicas);
-        Ok(Some(self.connection.redundancy(copies)))
+        let streams = self.settings().await?;
+        let of_streams = streams.iter().map(connection::redundancy);
+        Ok(of_streams.min_by_key(|redundancy| redundancy.copies))
     }
 
     async fn extent(&self) -> Result<Extent> {

@@ -675,7 +675,12 @@ impl<'a, B: Broker> Publisher<'a, B> {
     }
 
     /// Reports a change in the number of copies, or in the number of brokers that could keep one.
-    fn on_redundancy(&mut self, found: Option<Redundancy>) {
+    fn on_redundancy(&mut self, mut found: Option<Redundancy>) {
+        // Brokers that are down are not listed, and their failure must not end the alert.
+        if let (Some(found), Some(former)) = (&mut found, self.redundancy) {
+            found.brokers = found.brokers.max(former.brokers);
+        }
+
         let former = std::mem::replace(&mut self.redundancy, found);
         let shortage = found.and_then(Redundancy::shortage);
         if shortage != former.and_then(Redundancy::shortage) && !self.is_waiting {

@@ -8,14 +8,17 @@ mod reader;
 mod writer;
 
 use crate::address::Address;
+use crate::client::TIMEOUT;
+use crate::topics::{self, Admin, Settings};
 use anyhow::{Result, ensure};
 use dovetail_backends::sys::alloc::keep_freed_memory_of_c_libraries;
 use dovetail_base::murmur::murmur32;
 use dovetail_cdc::{Broker, Lister};
 use dovetail_config::Cdc;
+use dovetail_log::Redundancy;
 use dovetail_seam::cdc::RecordKey;
 use dovetail_seam::error::{ErrorKind, SeamError};
-use writer::TopicWriter;
+use writer::{TopicWriter, block_on};
 
 /// The seed with which Kafka's Java client hashes keys.
 const MURMUR_SEED: u32 = 0x9747_b28c;
@@ -54,6 +57,19 @@ impl KafkaTopic {
     fn writers_topic(&self) -> String {
         format!("{}.writers", self.name)
     }
+
+    fn read_warning(&self) -> Result<Option<String>> {
+        let admin: Admin = self.address.config().create()?;
+        let settings = block_on(Settings::read(&admin, &self.name))??;
+        let conflict = settings
+            .message_limit()
+            .and_then(|limit| limit.conflict_with_records(self.max_record_bytes));
+
+        let describe = |name: &str| admin.inner().fetch_metadata(Some(name), TIMEOUT);
+        let answers = [describe(&self.name)?, describe(&self.writers_topic())?];
+        let shortage = topics::redundancy(&answers).and_then(Redundancy::shortage);
+        Ok(conflict.or(shortage))
+    }
 }
 
 impl Broker for KafkaTopic {
@@ -67,6 +83,10 @@ impl Broker for KafkaTopic {
 
     fn list(&self, out: &mut Lister) -> Result<(), SeamError> {
         reader::list(self, out).map_err(seam_error)
+    }
+
+    fn warning(&self) -> Result<Option<String>, SeamError> {
+        self.read_warning().map_err(seam_error)
     }
 }
 

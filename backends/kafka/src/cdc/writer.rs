@@ -8,7 +8,6 @@ use crate::connection_error::{ConnectionError, explain_registration, name_missin
 use crate::topics::{self, Admin, Settings};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_cdc::{Claim, Writer};
-use dovetail_log::Redundancy;
 use dovetail_seam::cdc::{Batch, Record};
 use dovetail_seam::error::SeamError;
 use rdkafka::config::RDKafkaLogLevel;
@@ -229,22 +228,6 @@ impl TopicWriter {
         })
     }
 
-    fn read_warning(&self) -> Result<Option<String>> {
-        let admin: Admin = self.topic.address.config().create()?;
-        let settings = block_on(Settings::read(&admin, &self.topic.name))??;
-        let conflict = settings
-            .message_limit()
-            .and_then(|limit| limit.conflict_with_records(self.topic.max_record_bytes));
-
-        let describe = |name: &str| self.producer.0.client().fetch_metadata(Some(name), TIMEOUT);
-        let answers = [
-            describe(&self.topic.name)?,
-            describe(&self.topic.writers_topic())?,
-        ];
-        let shortage = topics::redundancy(&answers).and_then(Redundancy::shortage);
-        Ok(conflict.or(shortage))
-    }
-
     fn store_claim(&mut self, writer: &str, slots: Option<&str>) -> Result<()> {
         self.ends_of_claims.count_records(0, 1);
         let record = Record {
@@ -325,10 +308,6 @@ impl Writer for TopicWriter {
             .context("cannot fence the previous writer")
             .and_then(|()| self.store_claim(writer, None));
         removed.map_err(seam_error)
-    }
-
-    fn warning(&mut self) -> Result<Option<String>, SeamError> {
-        self.read_warning().map_err(seam_error)
     }
 }
 
@@ -412,7 +391,7 @@ fn ensure_compacted(topic: &KafkaTopic, name: &str) -> Result<Settings> {
 }
 
 /// Waits for a request of the admin client, which has no blocking calls.
-fn block_on<T>(request: impl Future<Output = T>) -> Result<T> {
+pub(super) fn block_on<T>(request: impl Future<Output = T>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     Ok(runtime.block_on(request))
 }
