@@ -1,16 +1,16 @@
 //! Splits decoded text into lines, or into the rows of a table. Neither allocates memory for each line.
 
 use std::io::{self, BufRead as _, BufReader, Read};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Result, ensure};
-use csv::{ByteRecord, ReaderBuilder, Terminator};
-use memchr::memchr;
+use csv_core::{ReadRecordResult, ReaderBuilder, Terminator};
+use memchr::{memchr, memchr2_iter};
 
 use super::input::{BUFFER_BYTES, HEAD_BYTES, Input, decoded};
 
 /// The longest row of a table. A quote that is never closed would otherwise pull the rest of a file into memory.
-const ROW_BYTES_MAX: u64 = 64 << 20;
+const ROW_BYTES_MAX: usize = 64 << 20;
 
 /// The contents of a text file, without a byte order mark.
 pub(crate) struct Text<'a> {
@@ -67,22 +67,17 @@ impl<'a> Text<'a> {
     }
 
     pub(super) fn rows(self, separator: u8) -> Rows<'a> {
-        // With its own line end, the last row is numbered like all others.
-        let source = self.input.reader.chain(io::repeat(self.line_end).take(1));
-        let source: Box<dyn Read> = Box::new(source);
-        let reader = ReaderBuilder::new()
+        let parser = ReaderBuilder::new()
             .delimiter(separator)
             .terminator(Terminator::Any(self.line_end))
-            .has_headers(false)
-            .flexible(true)
-            .buffer_capacity(BUFFER_BYTES)
-            .from_reader(source.take(ROW_BYTES_MAX));
+            .build();
         Rows {
-            reader,
+            lines: self.lines(),
             separator,
-            line_end: self.line_end,
-            record: ByteRecord::new(),
-            spare: ByteRecord::new(),
+            text: Vec::new(),
+            cells: Vec::new(),
+            parser,
+            ends: Vec::new(),
             number: 0,
         }
     }
@@ -121,9 +116,15 @@ impl Lines<'_> {
     /// The current line, without the white space around it.
     #[inline]
     pub(super) fn line(&self) -> &[u8] {
+        self.untrimmed().trim_ascii()
+    }
+
+    /// The current line, without its line end.
+    #[inline]
+    fn untrimmed(&self) -> &[u8] {
         match self.length {
-            0 => self.crossing.trim_ascii(),
-            length => self.reader.buffer()[..length - 1].trim_ascii(),
+            0 => (self.crossing.strip_suffix(&[self.line_end])).unwrap_or(&self.crossing),
+            length => &self.reader.buffer()[..length - 1],
         }
     }
 
@@ -135,11 +136,14 @@ impl Lines<'_> {
 
 /// The rows of a table, without the empty ones.
 pub(super) struct Rows<'a> {
-    reader: csv::Reader<io::Take<Box<dyn Read + 'a>>>,
+    lines: Lines<'a>,
     pub(super) separator: u8,
-    line_end: u8,
-    record: ByteRecord,
-    spare: ByteRecord,
+    /// The bytes of the current row, and the place of each cell in them.
+    text: Vec<u8>,
+    cells: Vec<Range<usize>>,
+    parser: csv_core::Reader,
+    /// Where the parser notes the end of each cell.
+    ends: Vec<usize>,
     /// The number of the line in which the current row ends, from 1.
     pub(super) number: u64,
 }
@@ -148,74 +152,102 @@ impl Rows<'_> {
     /// Moves to the next row. Returns false at the end of the text.
     #[inline]
     pub(super) fn advance(&mut self) -> Result<bool> {
-        loop {
-            self.reader.get_mut().set_limit(ROW_BYTES_MAX);
-            if !self.reader.read_byte_record(&mut self.record)? {
-                // The reader has also counted the line end that `Text::rows` adds.
-                self.number = self
-                    .number
-                    .max(self.reader.position().line().saturating_sub(2));
-                return Ok(false);
+        let mut has_row = false;
+        while !has_row && self.lines.advance()? {
+            if !self.take_line_without_quotes() {
+                self.parse()?;
             }
 
-            self.number += 1;
-            if self.reader.position().line() != self.number + 1 {
-                self.count_further_lines()?;
+            let is_filled = |cell: &Range<usize>| !self.text[cell.clone()].trim_ascii().is_empty();
+            // A run of spaces counts as one separator.
+            if self.separator == b' ' {
+                self.cells.retain(is_filled);
             }
-            if !self.record.as_slice().iter().all(u8::is_ascii_whitespace) {
+            has_row = self.cells.iter().any(is_filled);
+        }
+
+        self.number = self.lines.number;
+        Ok(has_row)
+    }
+
+    /// Makes the current line the row, unless it has a quote. The parser looks at every byte, so that a wide trace
+    /// would take half as long again to read, and only quotes need it.
+    #[inline]
+    fn take_line_without_quotes(&mut self) -> bool {
+        let line = self.lines.untrimmed();
+        self.cells.clear();
+        let mut start = 0;
+        for end in memchr2_iter(self.separator, b'"', line) {
+            if line[end] == b'"' {
+                return false;
+            }
+            self.cells.push(start..end);
+            start = end + 1;
+        }
+
+        self.cells.push(start..line.len());
+        self.text.clear();
+        self.text.extend_from_slice(line);
+        true
+    }
+
+    /// Parses the row that begins with the current line. Fails if a cell has taken in other rows, whose requests would be lost.
+    fn parse(&mut self) -> Result<()> {
+        let (first, line_end) = (self.lines.number, self.lines.line_end);
+        let (mut len, mut width) = (0, 0);
+        let mut feed = |input: &[u8]| {
+            self.text.resize(len + input.len() + 1, 0);
+            self.ends.resize(width + input.len() + 1, 0);
+            let (text, ends) = (&mut self.text[len..], &mut self.ends[width..]);
+            let (result, _, written, ended) = self.parser.read_record(input, text, ends);
+            (len, width) = (len + written, width + ended);
+            ensure!(
+                len <= ROW_BYTES_MAX,
+                "line {first}: the row is longer than 64 MiB"
+            );
+            Ok(result == ReadRecordResult::InputEmpty)
+        };
+
+        // An empty input tells the parser that the text has ended.
+        loop {
+            let line = self.lines.untrimmed();
+            if !line.is_empty() {
+                feed(line)?;
+            }
+            if !feed(&[line_end])? || (!self.lines.advance()? && !feed(&[])?) {
                 break;
             }
         }
 
-        if self.separator == b' ' {
-            self.drop_padding();
-        }
-        Ok(true)
-    }
+        let starts = [0].iter().chain(&self.ends);
+        let cells = starts
+            .zip(&self.ends[..width])
+            .map(|(start, end)| *start..*end);
+        self.cells.clear();
+        self.cells.extend(cells);
 
-    /// Catches up with the empty lines above the current row, and with the line breaks in its cells. Fails if a cell
-    /// has taken in other rows, whose requests would be lost.
-    #[cold]
-    fn count_further_lines(&mut self) -> Result<()> {
-        let line_ends = |bytes: &[u8]| bytes.iter().filter(|&&byte| byte == self.line_end).count();
-        let has_rows = |cell: &[u8]| line_ends(cell) > 0 && cell.contains(&self.separator);
-        let next = self.reader.position().line();
-        let first = next.saturating_sub(line_ends(self.record.as_slice()) as u64 + 1);
-        // A row that reaches the end of the text has no line end of its own.
-        let first = first.max(self.number);
+        let has_rows = |cell: &[u8]| cell.contains(&line_end) && cell.contains(&self.separator);
         ensure!(
-            !self.record.iter().any(has_rows),
+            !self
+                .cells
+                .iter()
+                .any(|cell| has_rows(&self.text[cell.clone()])),
             "line {first}: a quote is not closed, or a value has both a line break and the separator"
         );
-        ensure!(
-            self.reader.get_ref().limit() > 0,
-            "line {first}: the row is longer than 64 MiB"
-        );
-
-        self.number = self.number.max(next - 1);
         Ok(())
-    }
-
-    /// Makes a run of spaces count as one separator.
-    fn drop_padding(&mut self) {
-        let is_filled = |cell: &&[u8]| !cell.trim_ascii().is_empty();
-        if !self.record.iter().all(|cell| is_filled(&cell)) {
-            self.spare.clear();
-            self.spare.extend(self.record.iter().filter(is_filled));
-            std::mem::swap(&mut self.record, &mut self.spare);
-        }
     }
 
     /// The number of cells in the current row.
     #[inline]
     pub(super) fn width(&self) -> usize {
-        self.record.len()
+        self.cells.len()
     }
 
     /// A cell of the current row, counted from 0. It is empty if the row has no such cell.
     #[inline]
     pub(super) fn cell(&self, column: usize) -> &[u8] {
-        unquoted(self.record.get(column).unwrap_or_default().trim_ascii())
+        let cell = self.cells.get(column).cloned().unwrap_or_default();
+        unquoted(self.text[cell].trim_ascii())
     }
 
     /// Several cells as the one that quotes around them would give. It is put into `buffer`.
@@ -226,7 +258,7 @@ impl Rows<'_> {
     ) -> &'b [u8] {
         buffer.clear();
         for column in columns {
-            buffer.extend_from_slice(&self.record[column]);
+            buffer.extend_from_slice(&self.text[self.cells[column].clone()]);
             buffer.push(self.separator);
         }
         buffer.pop();
@@ -303,6 +335,28 @@ mod tests {
             ("", b',', "0"),
         ] {
             assert_eq!(rows(text, separator).unwrap(), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_line_without_quotes_has_the_cells_that_the_parser_finds() {
+        use rand::{RngExt as _, SeedableRng as _};
+
+        let mut rng = rand::rngs::SmallRng::seed_from_u64(1);
+        for _ in 0..200 {
+            let mut line = b"x".to_vec();
+            line.extend((0..rng.random_range(0..40)).map(|_| b"ab,, \t\r"[rng.random_range(0..7)]));
+            let mut rows = Text::decode(&line[..]).unwrap();
+            rows.line_end = b'\n';
+            let mut rows = rows.rows(b',');
+            let cells = |rows: &Rows<'_>| -> Vec<_> {
+                (0..rows.width()).map(|at| rows.cell(at).to_vec()).collect()
+            };
+
+            assert!(rows.advance().unwrap());
+            let taken = cells(&rows);
+            rows.parse().unwrap();
+            assert_eq!(taken, cells(&rows));
         }
     }
 
