@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 
 use anyhow::{Result, ensure};
 use csv_core::{ReadRecordResult, ReaderBuilder, Terminator};
-use memchr::{memchr, memchr2_iter};
+use memchr::memchr;
 
 use super::input::{BUFFER_BYTES, HEAD_BYTES, Input, decoded};
 
@@ -175,19 +175,26 @@ impl Rows<'_> {
     #[inline]
     fn take_line_without_quotes(&mut self) -> bool {
         let line = self.lines.untrimmed();
-        self.cells.clear();
-        let mut start = 0;
-        for end in memchr2_iter(self.separator, b'"', line) {
-            if line[end] == b'"' {
-                return false;
-            }
-            self.cells.push(start..end);
-            start = end + 1;
+        if memchr(b'"', line).is_some() {
+            return false;
         }
 
-        self.cells.push(start..line.len());
+        // Cells are short, so a search for each one would cost more than comparing all words. The zeros complete the last word.
         self.text.clear();
         self.text.extend_from_slice(line);
+        self.text.extend_from_slice(&[0; 7]);
+        self.cells.clear();
+        let mut start = 0;
+        for (index, word) in self.text.as_chunks().0.iter().enumerate() {
+            let mut found = matches_in(*word, self.separator);
+            while found != 0 {
+                let end = index * 8 + found.trailing_zeros() as usize / 8;
+                self.cells.push(start..end);
+                start = end + 1;
+                found &= found - 1;
+            }
+        }
+        self.cells.push(start..line.len());
         true
     }
 
@@ -247,7 +254,11 @@ impl Rows<'_> {
     #[inline]
     pub(super) fn cell(&self, column: usize) -> &[u8] {
         let cell = self.cells.get(column).cloned().unwrap_or_default();
-        unquoted(self.text[cell].trim_ascii())
+        match &self.text[cell] {
+            // White space and quotes come before `#`.
+            plain @ ([(b'#'..)] | [(b'#'..), .., (b'#'..)]) => plain,
+            other => unquoted(other.trim_ascii()),
+        }
     }
 
     /// Several cells as the one that quotes around them would give. It is put into `buffer`.
@@ -264,6 +275,14 @@ impl Rows<'_> {
         buffer.pop();
         buffer.trim_ascii()
     }
+}
+
+/// Sets the top bit of each byte that is `wanted` in `word`, and no other bit.
+#[inline]
+fn matches_in(word: [u8; 8], wanted: u8) -> u64 {
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
+    let differences = u64::from_le_bytes(word) ^ u64::from_le_bytes([wanted; 8]);
+    !(((differences & LOW_BITS) + LOW_BITS) | differences | LOW_BITS)
 }
 
 /// Removes the quotes that CSV leaves: those around a whole line, and those that follow a space, as in `1, "a"`.
@@ -345,7 +364,9 @@ mod tests {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(1);
         for _ in 0..200 {
             let mut line = b"x".to_vec();
-            line.extend((0..rng.random_range(0..40)).map(|_| b"ab,, \t\r"[rng.random_range(0..7)]));
+            line.extend(
+                (0..rng.random_range(0..40)).map(|_| b"a-\xac,, \t\r"[rng.random_range(0..8)]),
+            );
             let mut rows = Text::decode(&line[..]).unwrap();
             rows.line_end = b'\n';
             let mut rows = rows.rows(b',');
