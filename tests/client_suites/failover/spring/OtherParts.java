@@ -45,7 +45,7 @@ public class OtherParts {
     }
 
     static ApplicationRunner repeat(int worker, Runnable request) {
-        return arguments -> Thread.ofPlatform().start(() -> {
+        return arguments -> new Thread(() -> {
             while (true) {
                 try {
                     request.run();
@@ -54,7 +54,7 @@ public class OtherParts {
                 }
                 LockSupport.parkNanos(250_000_000);
             }
-        });
+        }).start();
     }
 
     @Bean
