@@ -452,6 +452,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         // Return the receive buffer that the last `Received` event has borrowed.
         self.give_back();
+        self.ring.grow_pool_for(self.sockets.table.used());
         self.resume_listeners();
         self.arm_waker();
         self.kept = Input::default();

@@ -760,6 +760,12 @@ struct Slot {
 }
 
 impl Table {
+    /// The number of connections.
+    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
+    pub(super) const fn used(&self) -> usize {
+        self.used
+    }
+
     /// Adds a connection under a new id, which it returns.
     pub(super) fn insert(&mut self, mut conn: Conn) -> ConnId {
         let slot = self.free.pop().unwrap_or_else(|| {

@@ -522,6 +522,12 @@ impl Ring {
         self.in_flight.pool.give_back(lease);
     }
 
+    /// Lets the pool have a buffer for each of so many `connections`, as far as it can grow.
+    #[inline]
+    pub(crate) fn grow_pool_for(&mut self, connections: usize) {
+        self.in_flight.pool.grow_to(connections);
+    }
+
     /// Cancels all requests and waits until the kernel no longer uses their memory.
     fn cancel_and_wait(&mut self) -> Result<(), SystemError> {
         const ROUNDS: u32 = 1000;

@@ -11,9 +11,10 @@ use io_uring::types::BufRingEntry;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The number of buffers, a power of two. The kernel uses them in turn, so large messages make them all resident. If more
-/// connections have input at once, the others get theirs in the next iteration.
-pub(super) const BUFFERS: u16 = 64;
+/// The most buffers, a power of two. If more connections have input at once, the others get theirs in the next iteration.
+pub(super) const BUFFERS: u16 = 256;
+/// The kernel uses its buffers in turn, so large messages make them all resident. It gets more only for more connections.
+const FIRST_BUFFERS: usize = 64;
 /// One receive must be able to bring a whole share. Small messages touch only the first page.
 const BUFFER_BYTES: usize = Share::Client.bytes();
 /// Bytes before the first buffer: the ring of free buffers, rounded up so that the buffers are aligned.
@@ -39,6 +40,8 @@ impl Lease {
 pub(super) struct Pool {
     base: NonNull<u8>,
     tail: u16,
+    /// The number of buffers that are in use. They are the first ones.
+    provided: u16,
     is_lent: [bool; BUFFERS as usize],
 }
 
@@ -58,10 +61,20 @@ impl Pool {
         let mut pool = Self {
             base,
             tail: 0,
+            provided: 0,
             is_lent: [false; BUFFERS as usize],
         };
-        (0..BUFFERS).for_each(|buffer| pool.put_back(buffer));
+        pool.grow_to(FIRST_BUFFERS);
         Ok(pool)
+    }
+
+    /// Gives the kernel further buffers until `count` are in use, or all.
+    #[inline]
+    pub(super) fn grow_to(&mut self, count: usize) {
+        while usize::from(self.provided) < count.min(BUFFERS.into()) {
+            self.put_back(self.provided);
+            self.provided += 1;
+        }
     }
 
     /// Address of the ring of free buffers.
@@ -126,6 +139,15 @@ impl Drop for Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_further_buffer_is_provided_once() {
+        let mut pool = Pool::new().unwrap();
+        for (count, provided) in [(1, 64), (100, 100), (70, 100), (5000, BUFFERS)] {
+            pool.grow_to(count);
+            assert_eq!(pool.tail, provided);
+        }
+    }
 
     #[test]
     fn buffer_returns_to_the_kernel_with_its_lease() {
