@@ -14,7 +14,7 @@ use crate::group::{
 };
 use crate::kafka::Broker;
 use crate::log::{Log, Place};
-use crate::security::start_nats;
+use crate::security::{configure_nats, start_nats};
 
 /// The value of `replication-log`.
 struct At(String);
@@ -115,7 +115,7 @@ fn a_reload_of_nats_can_raise_the_limit_on_jetstream() -> Result<()> {
     let primary = launch(&At::nats(&nats))?.start()?;
     await_log(&primary, "the broker limits messages to 4096 bytes")?;
 
-    std::fs::write(nats.dir().join("nats.conf"), "max_payload: 1048576")?;
+    configure_nats(nats.dir(), "max_payload: 1048576")?;
     nats.signal("HUP")?;
     patiently(|| await_state(&primary, "publishing"))
 }

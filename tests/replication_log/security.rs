@@ -376,13 +376,19 @@ fn each_missing_acl_of_change_data_capture_is_named_on_own_kafka() -> Result<()>
 /// Starts NATS with JetStream, and with more lines for its configuration file.
 pub(crate) fn start_nats(settings: &str) -> Result<Server> {
     let (dir, port) = (TempDir::new()?, free_port()?);
-    fs::write(dir.path().join("nats.conf"), settings)?;
+    configure_nats(dir.path(), settings)?;
     let mut command = dovetail_tests::nats::server_command();
-    command.args(format!("-c nats.conf -js -sd . -a 127.0.0.1 -p {port}").split(' '));
+    command.args(format!("-c nats.conf -a 127.0.0.1 -p {port}").split(' '));
 
     let mut nats = Server::spawn(command, dir, port)?;
     nats.wait_log("Server is ready")?;
     Ok(nats)
+}
+
+/// JetStream is turned on in the file, because a reload would turn it off if only the command line had it.
+pub(crate) fn configure_nats(dir: &std::path::Path, settings: &str) -> Result<()> {
+    let text = format!("jetstream {{ store_dir: \".\" }}\n{settings}");
+    Ok(fs::write(dir.join("nats.conf"), text)?)
 }
 
 #[test]
