@@ -36,7 +36,11 @@ pub(crate) fn test(workspace: &Workspace) -> Result<()> {
     let redis = setup::folder(workspace).join("redis88/bin/redis-server");
     for server in [programs.join("dovetail-server"), redis] {
         let mut python = program("python3", "-B");
-        python.arg(workspace.root.join("tests/advised_applications/compare.py"));
+        python.arg(
+            workspace
+                .root
+                .join("tests/ecosystem/advised_applications/compare.py"),
+        );
         python.arg(programs.join("dovetail-bench")).arg(server);
         run_visibly(python.env("PYTHONPATH", &libraries))?;
     }

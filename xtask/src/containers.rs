@@ -6,7 +6,7 @@ use crate::workspace::{Workspace, program, require, run_visibly};
 use crate::{chart, python};
 
 /// The folder of the suite, relative to the root.
-pub(crate) const FOLDER: &str = "tests/containers";
+pub(crate) const FOLDER: &str = "tests/ecosystem/containers";
 
 /// Installs what the suite's runner needs, and runs it with `options`. Without any, it also lints the chart.
 pub(crate) fn test(workspace: &Workspace, options: &[String]) -> Result<()> {

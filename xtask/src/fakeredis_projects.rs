@@ -10,7 +10,7 @@ use crate::workspace::{Workspace, program, run_visibly};
 
 /// Compares the results, with the server of the optimized build.
 pub(crate) fn test(workspace: &Workspace) -> Result<()> {
-    let suite = workspace.root.join("tests/fakeredis_projects");
+    let suite = workspace.root.join("tests/ecosystem/fakeredis_projects");
     let requirements = fs::read_to_string(suite.join("requirements.txt"))?;
     let lines = requirements.lines();
     let packages: Vec<&str> = lines.filter(|line| !line.starts_with('#')).collect();

@@ -168,7 +168,7 @@ mod tests {
     fn tests_need_no_types() {
         assert!(needs_types("findings/new.py"));
         assert!(needs_types("benches/test-server/new.py"));
-        assert!(!needs_types("tests/clients/new.py"));
+        assert!(!needs_types("tests/ecosystem/clients/new.py"));
         assert!(!needs_types("server/python/examples/test_new.py"));
     }
 }

@@ -134,7 +134,7 @@ enum Task {
     /// machine). This builds nothing: it tests the programs in target/release.
     #[command(disable_help_flag = true)]
     Verdicts {
-        /// Options for tests/verdicts/compare.py, such as --help
+        /// Options for tests/ecosystem/verdicts/compare.py, such as --help
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<String>,
     },
@@ -149,7 +149,7 @@ enum Task {
     /// Test the image on Docker, and the Helm chart on Kubernetes. Without `--image`, Docker first builds the Dockerfile.
     #[command(disable_help_flag = true)]
     Containers {
-        /// The options of tests/containers/run.py, such as `--keep -k FILTER`.
+        /// The options of tests/ecosystem/containers/run.py, such as `--keep -k FILTER`.
         #[arg(allow_hyphen_values = true)]
         options: Vec<String>,
     },

@@ -23,7 +23,8 @@ const IS_LINUX: bool = cfg!(target_os = "linux");
 const NAMES_POLLER: &str = "it names a poller that only Linux has";
 const SEPARATE: &str = "it has a run of its own";
 const JEMALLOC: &str = "it needs jemalloc's controls or size classes";
-const REFUSED: &str = "only Linux has the feature; tests/portable checks that the server says so";
+const REFUSED: &str =
+    "only Linux has the feature; tests/server/portable checks that the server says so";
 
 /// The tests that rely on how Linux itself behaves, in runs that otherwise work on a Mac.
 const LEFT_OUT_ON_MACOS: &[LeftOut] = &[

@@ -1,4 +1,4 @@
-//! `cargo x power-cut`: runs the program in `tests/power_cut`, which is a package of its own so that `cargo x` builds quickly.
+//! `cargo x power-cut`: runs the program in `tests/limits/power_cut`, which is a package of its own so that `cargo x` builds quickly.
 
 use anyhow::{Result, ensure};
 

@@ -44,12 +44,12 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
         println!("not in the public list: {}", own.join(" "));
     }
     let mut texts = String::new();
-    read_tests(&workspace.root.join("tests/commands"), &mut texts)?;
+    read_tests(&workspace.root.join("tests/server/commands"), &mut texts)?;
     let words = words(&texts);
     let untested: Vec<&str> = names().filter(|name| !is_named(name, &words)).collect();
     let count = untested.len();
     let untested = untested.join(" ");
-    println!("without a case in tests/commands ({count}): {untested}");
+    println!("without a case in tests/server/commands ({count}): {untested}");
     let ignored = render(workspace, "ignored-directives")?;
     let count = ignored.lines().count();
     println!("\ndirectives that are accepted without effect ({count}):\n{ignored}");

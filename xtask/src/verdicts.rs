@@ -13,7 +13,7 @@ pub(crate) fn test(workspace: &Workspace, options: &[String]) -> Result<()> {
     let built = workspace.target.join("release");
 
     let mut python = program(libraries.join("python/interpreter/bin/python3"), "-B");
-    python.arg(workspace.root.join("tests/verdicts/compare.py"));
+    python.arg(workspace.root.join("tests/ecosystem/verdicts/compare.py"));
     python.arg(built.join("dovetail-bench"));
     python.arg(built.join("dovetail-server")).args(options);
     python.env("PYTHONPATH", libraries.join("python"));

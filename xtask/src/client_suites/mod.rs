@@ -1,6 +1,6 @@
 //! `cargo x client-suites`: runs the test suites of client libraries for PHP, Ruby, Perl and Go against a server.
 //!
-//! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/client_suites`. This module
+//! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/ecosystem/client_suites`. This module
 //! installs what the script needs and runs it in namespaces of its own. `results` judges its output.
 //! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup` and its `--clients`.
 //! The row `workers` runs job workers through failovers, and needs `cargo x setup --programs`.
@@ -24,7 +24,7 @@ use results::{ResultFormat, Results};
 use sources::Source;
 
 /// The folder of the scripts and lists, relative to the root.
-const SCRIPTS: &str = "tests/client_suites";
+const SCRIPTS: &str = "tests/ecosystem/client_suites";
 
 /// The options of `unshare`. When the script ends, the kernel ends all processes in its PID namespace.
 const NAMESPACES: &str = "--net --pid --fork --kill-child --mount-proc";

@@ -1,4 +1,4 @@
-//! What a client without a login gets, and what it costs. `tests/differential/logins.rs` compares random logins with Redis.
+//! What a client without a login gets, and what it costs. `tests/against_redis/differential/logins.rs` compares random logins with Redis.
 
 use super::replication::rig_with;
 use super::{Rig, parts_with};

@@ -15,7 +15,7 @@ use dovetail_test_depth::by_depth;
 use words::{Language, Record, records_of, shown};
 
 /// One request in a line; the file explains the details.
-const WRITES: &str = include_str!("../../../../../tests/harness/writes.txt");
+const WRITES: &str = include_str!("../../../../../tests/support/harness/writes.txt");
 
 /// Commands that need a cluster or another server. PRESIZE is optional, and the others propagate the removal of keys.
 const LEFT_OUT: [&str; 4] = ["cluster|flushslot", "migrate", "presize", "trimslots"];
