@@ -6,44 +6,13 @@
     reason = "a tool prints for its user"
 )]
 
-mod advised_applications;
-mod arm64;
-mod audit;
 mod book;
-mod chart;
-mod client_suites;
-mod compressed;
-mod containers;
+mod check;
 mod docs;
-mod fakeredis_projects;
-mod guides;
-mod kafka;
+mod install;
 mod lab;
-mod lint;
-mod linux61;
-mod macos;
-mod one_build;
-mod package;
-mod peers;
-mod peers_with_modules;
-mod portable;
-mod power_cut;
-mod previous_release;
-mod programs;
-mod python;
-mod qemu;
-mod redis;
 mod release;
-mod setup;
-mod simulator_scenarios;
 mod suites;
-mod surface;
-mod test;
-mod tidy;
-mod tiered;
-mod tool;
-mod verdicts;
-mod wheel;
 mod workspace;
 
 use std::path::PathBuf;
@@ -52,6 +21,13 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 
+use check::{audit, lint, macos, one_build, surface, tidy};
+use install::{guides, kafka, peers, programs, setup};
+use release::{package, steps, wheel};
+use suites::{
+    advised_applications, arm64, client_suites, containers, fakeredis_projects, linux61, portable,
+    power_cut, python, simulator_scenarios, test, verdicts,
+};
 use workspace::Workspace;
 
 /// The checks and generators of this repository.
@@ -104,7 +80,7 @@ enum Task {
     Package(package::PackageArgs),
     /// The steps of a release that build nothing. See docs/releasing.md.
     #[command(subcommand)]
-    Release(release::Step),
+    Release(steps::Step),
     /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).
     Arm64 {
         /// The cargo profile for the server. With `dev`, the emulator is too slow for the deadlines of some tests.
@@ -254,7 +230,7 @@ fn run(task: Task) -> Result<()> {
         Task::Portable => portable::test(&workspace),
         Task::Macos => macos::link(&workspace),
         Task::Package(args) => package::run(&workspace, &args),
-        Task::Release(step) => release::run(&workspace, step),
+        Task::Release(step) => steps::run(&workspace, step),
         Task::Arm64 { profile } => arm64::run(&workspace, &profile),
         Task::Linux61 { unoptimized } => linux61::run(&workspace, unoptimized),
         Task::Lab { folder } => lab::run(&workspace, &folder),

@@ -1,7 +1,7 @@
 //! The switch `cargo x test --tiered STORE`, with which each Dovetail of the tests spills all its values.
 //!
 //! A server then moves a value to the store as soon as no command uses it, so each command finds its values cold. The
-//! tests stay as they are: clients must notice nothing. `xtask/src/tiered.rs` lists the tests that are left out.
+//! tests stay as they are: clients must notice nothing. `xtask/src/suites/tiered.rs` lists the tests that are left out.
 
 use std::env;
 

@@ -9,8 +9,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use crate::setup::start_afresh;
-use crate::tool::Tool;
+use crate::install::setup::start_afresh;
+use crate::install::tool::Tool;
 use crate::workspace::{Workspace, cargo, output_of, program};
 use site::Site;
 
