@@ -10,7 +10,7 @@ use rand::seq::SliceRandom as _;
 
 use crate::compare::interrupt;
 pub(crate) use crate::compare::progress::steps as progress;
-use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
+use crate::parameters::{Parameter, Parameters, Role, Scenario, Value, values_of};
 use crate::record::journal::Output;
 use crate::record::{Row, Section};
 use crate::server::{Server, System, Target, Testbed};
@@ -71,7 +71,12 @@ pub(crate) struct Trial<'a> {
     pub(crate) is_first: bool,
 }
 
-impl Trial<'_> {
+impl<'a> Trial<'a> {
+    /// See [`Scenario::get`].
+    pub(crate) fn get<T: Value>(&self, param: Parameter<T>) -> T::Read<'a> {
+        self.scenario.get(param)
+    }
+
     /// Starts the server to measure, without data, and with `options` added to its command line.
     pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
         let system = self.system.with_options(options.iter().copied());

@@ -44,7 +44,7 @@ pub(super) const KEYS: Parameter =
 pub(super) const SECONDS: Parameter =
     Parameter::text("seconds", "1", "duration of a measurement").within(0.001, 1e6);
 pub(super) const RATE: Parameter = Parameter::integer("rate", "60k", "SETs per second");
-pub(super) const SYSCALLS: Parameter = Parameter::switch(
+pub(super) const SYSCALLS: Parameter = Parameter::old_switch(
     "syscalls",
     "count system calls, in a separate run of the first round",
 );

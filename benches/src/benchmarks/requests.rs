@@ -79,7 +79,7 @@ pub(super) const PRELOAD: Parameter = Parameter::text(
 pub(super) const RDB: Parameter =
     Parameter::text("rdb", "", "an RDB file that each server loads at its start")
         .with_role(Role::Data);
-pub(super) const NULL: Parameter = Parameter::switch(
+pub(super) const NULL: Parameter = Parameter::old_switch(
     "null",
     "also measure the null responder, a server that stores nothing",
 );

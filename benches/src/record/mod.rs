@@ -2,6 +2,7 @@
 
 mod coverage;
 pub(crate) mod journal;
+mod metric;
 pub(crate) mod over_time;
 pub(crate) mod row;
 mod settings;
@@ -14,8 +15,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::coverage::{Coverage, Shards};
+pub(crate) use self::metric::{Metric, MetricKind, Scale, Unit};
 pub(crate) use self::over_time::ReplyLog;
-pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
+pub(crate) use self::row::{Curve, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
 use crate::benchmarks::eviction::RecordedKeys;

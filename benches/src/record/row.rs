@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
+use super::metric::{Metric, MetricKind, Scale, Unit};
 use super::over_time::OverTime;
 use crate::measure::{Percentiles, Stats};
 use crate::parameters::Scenario;
@@ -27,7 +28,7 @@ pub(crate) struct Row {
     /// The compared parameters that apply to the system, such as `hz=100`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) settings: Vec<String>,
-    pub(crate) metrics: Vec<Metric>,
+    pub(crate) metrics: Vec<Series>,
     /// Why the values do not mean what their labels say. Such a row is not ranked or drawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) invalid: Option<String>,
@@ -77,16 +78,21 @@ pub(crate) struct Span {
 
 /// One metric, with its value in each round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Metric {
+pub(crate) struct Series {
     /// The name of the metric, with its unit.
     pub(crate) label: String,
     /// Decides whether the report ranks the systems by this metric or lists it as a detail.
     pub(crate) kind: MetricKind,
+    /// Older results have the unit only in the label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unit: Option<Unit>,
+    #[serde(default, skip_serializing_if = "Scale::is_linear")]
+    pub(crate) scale: Scale,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
 }
 
-impl Metric {
+impl Series {
     /// One number for all values.
     fn summary(&self) -> f64 {
         let values = self.values.iter().copied();
@@ -95,30 +101,6 @@ impl Metric {
             MetricKind::Highest => Stats::of(values).high,
             _ => Stats::of(values).median,
         }
-    }
-}
-
-/// How a metric is shown. `LowerIsBetter` and `HigherIsBetter` get a chart and a table that compare the systems. The
-/// other variants get a column in the table of details, with one number for all rounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum MetricKind {
-    /// Small values are better, as with a cost.
-    LowerIsBetter,
-    /// Large values are better, as with a rate.
-    HigherIsBetter,
-    /// The table of details shows the median of all rounds.
-    Median,
-    /// The table of details shows the highest value of all rounds.
-    Highest,
-    /// The table of details shows the sum of all rounds.
-    Sum,
-}
-
-impl MetricKind {
-    /// Whether the report ranks the systems by the metric.
-    pub(crate) fn is_ranked(self) -> bool {
-        matches!(self, Self::LowerIsBetter | Self::HigherIsBetter)
     }
 }
 
@@ -179,16 +161,53 @@ impl Row {
         }
     }
 
-    /// Adds a value of the metric `label`. Ignores a value that is missing or not finite, such as a ratio to 0.
-    fn put(&mut self, kind: MetricKind, label: &str, value: impl Into<Option<f64>>) {
+    /// Adds a value of a metric. Ignores a value that is missing or not finite, such as a ratio to 0.
+    pub(crate) fn put(&mut self, metric: Metric<impl AsRef<str>>, value: impl Into<Option<f64>>) {
+        if let Some(value) = value.into().filter(|value| value.is_finite()) {
+            self.add_series(Series {
+                label: metric.label(),
+                kind: metric.kind,
+                unit: Some(metric.unit),
+                scale: metric.scale,
+                values: vec![value],
+            });
+        }
+    }
+
+    fn add_series(&mut self, series: Series) {
+        match self
+            .metrics
+            .iter_mut()
+            .find(|known| known.label == series.label)
+        {
+            Some(known) => known.values.extend(series.values),
+            None => self.metrics.push(series),
+        }
+    }
+
+    /// The value of a metric, summarized over all rounds; `None` if the row does not have it.
+    pub(crate) fn get(&self, metric: Metric<impl AsRef<str>>) -> Option<f64> {
+        self.series(metric).map(Series::summary)
+    }
+
+    /// The values of a metric in all rounds.
+    pub(crate) fn series(&self, metric: Metric<impl AsRef<str>>) -> Option<&Series> {
+        self.metrics
+            .iter()
+            .find(|known| metric.has_label(&known.label))
+    }
+
+    fn put_labeled(&mut self, kind: MetricKind, label: &str, value: impl Into<Option<f64>>) {
         let Some(value) = value.into().filter(|value| value.is_finite()) else {
             return;
         };
         match self.metrics.iter_mut().find(|known| known.label == label) {
             Some(known) => known.values.push(value),
-            None => self.metrics.push(Metric {
+            None => self.metrics.push(Series {
                 label: label.to_owned(),
                 kind,
+                unit: None,
+                scale: Scale::Linear,
                 values: vec![value],
             }),
         }
@@ -196,27 +215,27 @@ impl Row {
 
     /// Adds a value by which the systems are compared; lower is better.
     pub(crate) fn lower_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put(MetricKind::LowerIsBetter, label, value);
+        self.put_labeled(MetricKind::LowerIsBetter, label, value);
     }
 
     /// Adds a value by which the systems are compared; higher is better.
     pub(crate) fn higher_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put(MetricKind::HigherIsBetter, label, value);
+        self.put_labeled(MetricKind::HigherIsBetter, label, value);
     }
 
     /// Adds a value to the table of details, which shows the median of all rounds.
     pub(crate) fn detail(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put(MetricKind::Median, label, value);
+        self.put_labeled(MetricKind::Median, label, value);
     }
 
     /// Adds a value to the table of details, which shows the highest of all rounds.
     pub(crate) fn highest(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put(MetricKind::Highest, label, value);
+        self.put_labeled(MetricKind::Highest, label, value);
     }
 
     /// Adds a value to the table of details, which shows the sum of all rounds.
     pub(crate) fn total(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put(MetricKind::Sum, label, value);
+        self.put_labeled(MetricKind::Sum, label, value);
     }
 
     /// Adds latencies as details. Their names begin with `prefix`.
@@ -269,10 +288,10 @@ impl Row {
 
     /// The metric `label`, summarized over all rounds; `None` if the row does not have it.
     pub(crate) fn value_of(&self, label: &str) -> Option<f64> {
-        self.metric(label).map(Metric::summary)
+        self.metric(label).map(Series::summary)
     }
 
-    pub(crate) fn metric(&self, label: &str) -> Option<&Metric> {
+    pub(crate) fn metric(&self, label: &str) -> Option<&Series> {
         self.metrics.iter().find(|known| known.label == label)
     }
 
@@ -298,10 +317,8 @@ impl Row {
 
     /// Adds the results of further rounds.
     pub(crate) fn add_rounds(&mut self, again: Self) {
-        for metric in again.metrics {
-            for value in metric.values {
-                self.put(metric.kind, &metric.label, value);
-            }
+        for series in again.metrics {
+            self.add_series(series);
         }
         for curve in again.curves {
             for points in curve.rounds {

@@ -95,7 +95,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "running servers, as [NAME=]HOST:PORT; they need flush=yes",
         )
         .with_role(Role::List),
-        Parameter::switch("flush", "allow deleting all keys of the running servers, and changing their settings"),
+        Parameter::old_switch("flush", "allow deleting all keys of the running servers, and changing their settings"),
         WARM_UP,
         TRACES,
         FORMAT,

@@ -60,7 +60,7 @@ pub(super) const FORMAT: Parameter = Parameter::text(
 )
 .one_of(Format::names)
 .with_role(Role::Setting);
-pub(super) const HEADER: Parameter = Parameter::switch(
+pub(super) const HEADER: Parameter = Parameter::old_switch(
     "header",
     "whether text files begin with a header; default: detected",
 );

@@ -22,7 +22,7 @@ use crate::parameters::{Parameter, values_of};
 use crate::record::Row;
 use crate::round::{Round, Trial};
 
-const PARALLEL: Parameter = Parameter::switch(
+const PARALLEL: Parameter = Parameter::old_switch(
     "parallel",
     "run all trials of a round at the same time, each with its own servers",
 );
