@@ -6,6 +6,7 @@ mod machine;
 mod other_load;
 mod paired;
 mod process;
+mod recorder;
 mod stats;
 mod syscalls;
 
@@ -14,5 +15,6 @@ pub(crate) use self::machine::Machine;
 pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT};
 pub(crate) use self::paired::{EQUAL_RATIO, Ratio, Verdict, is_noise};
 pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
+pub(crate) use self::recorder::{Offer, Recorder};
 pub(crate) use self::stats::{Interval, MIN_ROUNDS, Stats, ratio};
 pub(crate) use self::syscalls::COUNTER;

@@ -1,0 +1,178 @@
+//! What the clients of one run have seen: a histogram for each command, the rates, and whether they were overloaded.
+//!
+//! The closed and the open loop, the replay, the verifying writers and the probes all fill a [`Recorder`].
+
+use std::time::Duration;
+
+use super::latency::Latencies;
+use crate::load::ReplyCounts;
+
+/// A run is overloaded if it reaches less than this share of the offered rate.
+const SUSTAINED: f64 = 0.95;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recorder {
+    commands: Vec<(String, Latencies)>,
+    /// Requests answered, YCSB operations completed, or messages delivered.
+    pub(crate) requests: u64,
+    /// The time from the first request to the last reply.
+    pub(crate) elapsed: Duration,
+    /// Counts of all replies, including errors.
+    pub(crate) counts: ReplyCounts,
+    /// The time that the clients have spent on requests and replies, without waiting and polling.
+    pub(crate) busy: Duration,
+    /// `None` in a closed loop.
+    pub(crate) offer: Option<Offer>,
+}
+
+/// The requests that a schedule has offered, and how well the clients have kept to it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Offer {
+    /// The length of the schedule, and the requests that became due in it.
+    pub(crate) length: Duration,
+    pub(crate) requests: u64,
+    /// Whether requests waited for a connection during all of the last quarter of the schedule.
+    pub(crate) has_backlog: bool,
+    /// For each batch, how long after its due time the clients turned to it. The latencies include this delay.
+    pub(crate) lags: Latencies,
+}
+
+impl Recorder {
+    /// A recorder for the commands with these names. [`Self::record`] takes their positions.
+    pub(crate) fn of(commands: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let commands = commands
+            .into_iter()
+            .map(|name| (name.into(), Latencies::default()))
+            .collect();
+        Self {
+            commands,
+            ..Self::default()
+        }
+    }
+
+    /// Records that `count` requests with this command took `latency` each. It does not count them as answered.
+    #[inline]
+    pub(crate) fn record(&mut self, command: usize, latency: Duration, count: u64) {
+        self.commands[command].1.record(latency, count);
+    }
+
+    /// The name and the latencies of each command that has any.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&str, &Latencies)> {
+        self.commands
+            .iter()
+            .filter(|(_, latencies)| latencies.count() > 0)
+            .map(|(name, latencies)| (name.as_str(), latencies))
+    }
+
+    /// The latencies of the commands whose names `is_wanted` accepts.
+    pub(crate) fn latencies_of(&self, is_wanted: impl Fn(&str) -> bool) -> Latencies {
+        let mut sum = Latencies::default();
+        for (_, latencies) in self.commands().filter(|(name, _)| is_wanted(name)) {
+            sum.add(latencies);
+        }
+        sum
+    }
+
+    /// The latencies of all commands together.
+    pub(crate) fn latencies(&self) -> Latencies {
+        self.latencies_of(|_| true)
+    }
+
+    /// Adds what other clients have seen at the same time. They have the same commands, and no schedule.
+    pub(crate) fn add(&mut self, other: Self) {
+        if self.commands.is_empty() {
+            self.commands = other.commands;
+        } else {
+            for (own, other) in self.commands.iter_mut().zip(&other.commands) {
+                own.1.add(&other.1);
+            }
+        }
+        self.requests += other.requests;
+        self.elapsed = self.elapsed.max(other.elapsed);
+        self.counts.add(other.counts);
+        self.busy += other.busy;
+    }
+
+    /// The length of the run, until the last reply or the end of the schedule.
+    pub(crate) fn seconds(&self) -> f64 {
+        let scheduled = self.offer.as_ref().map(|offer| offer.length);
+        self.elapsed
+            .max(scheduled.unwrap_or_default())
+            .as_secs_f64()
+    }
+
+    /// The rate that was reached, in requests per second.
+    pub(crate) fn per_second(&self) -> f64 {
+        self.requests as f64 / self.seconds()
+    }
+
+    /// The rate that was offered, in requests per second.
+    pub(crate) fn offered(&self) -> Option<f64> {
+        let offer = self.offer.as_ref()?;
+        Some(offer.requests as f64 / offer.length.as_secs_f64())
+    }
+
+    /// The requests that became due, and got no reply.
+    pub(crate) fn unanswered(&self) -> u64 {
+        let due = self.offer.as_ref().map_or(0, |offer| offer.requests);
+        due.saturating_sub(self.requests)
+    }
+
+    /// Whether a queue has grown until the end. The latencies then depend on the length of the run.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        let has_backlog = self.offer.as_ref().is_some_and(|offer| offer.has_backlog);
+        let is_short = |offered| self.per_second() < SUSTAINED * offered;
+        has_backlog || self.offered().is_some_and(is_short)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: fn(u64) -> Duration = Duration::from_millis;
+
+    #[test]
+    fn each_command_has_its_own_histogram() {
+        let mut all = Recorder::default();
+        for (command, latency) in [(0, 1), (2, 50), (2, 50)] {
+            let mut client = Recorder::of(["get", "del", "set"]);
+            client.record(command, MS(latency), 2);
+            client.requests = 2;
+            all.add(client);
+        }
+
+        let slow: Vec<_> = all
+            .commands()
+            .map(|(name, latencies)| (name, latencies.at_least(MS(10))))
+            .collect();
+        assert_eq!(slow, [("get", 0), ("set", 4)]);
+        assert_eq!((all.requests, all.latencies().count()), (6, 6));
+    }
+
+    #[test]
+    fn run_is_overloaded_by_a_lasting_backlog_or_a_rate_that_falls_short() {
+        for (answered, elapsed, has_backlog, expected) in [
+            (1_000, 1_001, false, false),
+            (990, 900, false, false),
+            (1_000, 1_001, true, true),
+            (900, 1_000, false, true),
+            (1_000, 1_100, false, true),
+        ] {
+            let mut run = Recorder {
+                requests: answered,
+                elapsed: MS(elapsed),
+                ..Recorder::default()
+            };
+            assert!(!run.is_overloaded(), "a closed loop offers no rate");
+
+            run.offer = Some(Offer {
+                length: MS(1_000),
+                requests: 1_000,
+                has_backlog,
+                ..Offer::default()
+            });
+            assert_eq!(run.is_overloaded(), expected, "{answered} in {elapsed} ms");
+        }
+    }
+}
