@@ -1,38 +1,15 @@
 //! The benchmark `persistence` compares the built-in backends and that of this crate over the same period.
 
+#[path = "../../tests/common/persistence.rs"]
+mod common;
+
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
 use dovetail_testkit::process::TempDir;
 
-/// Runs one short round in `folder`. Returns the screen and the record.
-fn persistence(folder: &Path, params: &str) -> (String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
-        .current_dir(folder)
-        .args(
-            "persistence sample=0.05 rate=200 uptime=0 cores=free --rounds 1 --json record.json"
-                .split(' '),
-        )
-        .args(params.split(' '))
-        .output()
-        .expect("the program runs");
-    assert!(output.status.success(), "{output:?}");
+use common::{persistence, values_of};
 
-    let record = fs::read_to_string(folder.join("record.json")).expect("there is a record");
-    assert!(
-        record.contains("\"remarks\":[]") && !record.contains("\"invalid\""),
-        "{record}"
-    );
-    (String::from_utf8_lossy(&output.stdout).into_owned(), record)
-}
-
-/// The value of a metric in each row that has it.
-fn values_of(record: &str, label: &str) -> Vec<f64> {
-    let label = format!("\"label\":\"{label}\"");
-    let value = |rest: &str| rest.split(['[', ']']).nth(1)?.parse().ok();
-    record.split(&label).skip(1).filter_map(value).collect()
-}
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
 
 #[test]
 fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
@@ -154,41 +131,6 @@ fn tutorials_show_the_code_that_is_tested() {
             assert!(sources.contains(code), "the crate lacks this code:\n{code}");
         }
     }
-}
-
-#[test]
-fn slower_save_of_the_same_file_writes_as_many_bytes() {
-    let folder = TempDir::new().unwrap();
-    let params = "persistence=rdb snapshot=fork rdb-key-save-delay=0,20000 rdbcompression=no keys=20 bytes=100k clients=1 seconds=0.05 period=0.05";
-    let (_, record) = persistence(folder.path(), params);
-    let [fast, slow] = values_of(&record, "written per period, MB")[..] else {
-        panic!("{record}");
-    };
-    // Both are 0 in a directory that is in memory.
-    assert!((fast - slow).abs() <= 0.15 * fast, "{fast} and {slow}");
-}
-
-#[test]
-fn aof_of_a_recording_is_charged_only_the_rewrites_that_its_growth_causes() {
-    let folder = TempDir::new().unwrap();
-    let mut lines = vec![
-        format!(
-            r#"1.000000 [0 recorder] "SET" "idle" "{}""#,
-            "x".repeat(2_000_000)
-        ),
-        r#"1.000000 [0 recorder] "ECHO" "{\"start\":{\"left_out\":0}}""#.to_owned(),
-    ];
-    lines.extend((1..=9).map(|second| format!(r#"{second}.000000 [0 a] "INCR" "a""#)));
-    fs::write(folder.path().join("app.txt"), lines.join("\n") + "\n").unwrap();
-
-    let params = "persistence=rdb,hybrid-no rdbcompression=no workload=./app.txt period=1";
-    let (screen, record) = persistence(folder.path(), params);
-    assert!(screen.contains("Replayed "), "{screen}");
-    let [rdb, hybrid] = values_of(&record, "written per period, MB")[..] else {
-        panic!("{record}");
-    };
-    // Both are 0 in a directory that is in memory.
-    assert!(hybrid <= rdb / 4.0, "{hybrid} and {rdb}");
 }
 
 #[test]

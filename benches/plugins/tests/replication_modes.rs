@@ -1,30 +1,11 @@
 //! The benchmark `replication` fails a real primary in each mode, with the policy and the link of this crate.
 
-use std::fs;
-use std::process::Command;
+#[path = "../../tests/common/replication.rs"]
+mod common;
 
-use dovetail_testkit::process::TempDir;
+use common::run;
 
-const RECORDING: &str = r#"1.000000 [0 127.0.0.1:1] "SET" "a" "1"
-1.000000 [0 127.0.0.1:1] "GET" "a"
-"#;
-
-/// Runs one short round, in which nothing may fail. Returns what it has printed.
-fn run(command: &str) -> String {
-    let folder = TempDir::new().expect("a folder can be made");
-    fs::write(folder.path().join("app.txt"), RECORDING).expect("the folder can be written");
-    let short = "clients=2 cores=free repl-ack-timeout-ms=60000 --rounds 1";
-    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
-        .current_dir(folder.path())
-        .args(command.split(' ').chain(short.split(' ')))
-        .output()
-        .expect("the program runs");
-    assert!(output.status.success(), "{output:?}");
-
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(!printed.contains("Not measured"), "{printed}");
-    printed
-}
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
 
 #[test]
 fn log_and_outside_backends_are_compared_with_a_majority() {
@@ -65,15 +46,4 @@ fn link_is_measured_with_and_without_waiting_for_each_pause() {
     assert!(throughput("to-file+link pause=50000") < 60.0, "{screen}");
     assert!(screen.contains("link ack (ms)"), "{screen}");
     assert!(!screen.contains("To lose no"), "{screen}");
-}
-
-#[test]
-fn recording_is_replayed_before_the_failure() {
-    let screen = run("replication ack=async workload=app.txt rate=100");
-    assert!(screen.contains("Replayed "), "{screen}");
-}
-
-#[test]
-fn requests_are_measured_with_the_log() {
-    run("requests server=dovetail ack=log workload=set keys=100 seconds=0.05");
 }

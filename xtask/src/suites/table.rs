@@ -364,7 +364,9 @@ pub(crate) const SUITES: &[Suite] = &[
                 ),
             ),
         ],
-    ),
+    )
+    // `dovetail-bench` measures the `dovetail-server` beside it, which must not be an old one.
+    .needs(&["build"]),
     suite(
         "generated",
         "are the generated files up to date?",

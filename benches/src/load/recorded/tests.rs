@@ -1,4 +1,4 @@
-//! Tests of the steps that a recording becomes. `plugins/tests/record.rs` replays them on real servers.
+//! Tests of the steps that a recording becomes. `benches/tests/record.rs` replays them on real servers.
 
 use std::fs;
 

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use dovetail_testkit::process::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 
 /// A scenario with 100 lists of one element.
 fn scenario(declared_keys: u32, arguments: &str) -> String {

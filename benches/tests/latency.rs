@@ -6,7 +6,7 @@ use std::process::Command;
 use dovetail_testkit::Server;
 use dovetail_testkit::process::{TempDir, free_port};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 
 /// Runs a benchmark in `folder`. Returns its record, without white space.
 fn record(folder: &TempDir, line: &str) -> String {

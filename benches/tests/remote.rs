@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use dovetail_testkit::process::{TempDir, free_port};
 use dovetail_testkit::{Client, Server, until};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 const OK: &str = "+OK\r\n";
 const REMOTE: &str = "--remote far=redis://ADDRESS/3";
 

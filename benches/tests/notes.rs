@@ -5,7 +5,7 @@ use std::process::Command;
 
 use dovetail_testkit::process::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 
 /// Runs one round of a lesson, whose experiment `params` make small. Returns the printed text, and the page.
 fn lesson(name: &str, params: &str, more: &[&str]) -> (String, String) {

@@ -17,7 +17,7 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn releases() -> Result<Vec<PathBuf>> {
-    let mut all = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../stored"))?;
+    let mut all = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stored"))?;
     all.retain(|path| path.is_dir());
     ensure!(all.len() >= 2, "a release is missing");
     Ok(all)
@@ -36,7 +36,7 @@ impl Run {
         let folder = TempDir::new()?;
         let file = folder.path().join(name);
         fs::write(&file, contents)?;
-        let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+        let output = Command::new(env!("CARGO_BIN_EXE_dovetail-bench"))
             .current_dir(folder.path())
             .args(line.split(' '))
             .output()?;

@@ -7,7 +7,7 @@ use dovetail_testkit::certificates::Certificates;
 use dovetail_testkit::process::{TempDir, free_port};
 use dovetail_testkit::{Client, Server, until};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 const PASSWORD: &str = "sesame";
 
 /// Runs one short round of `requests`. Returns all that it has printed and written.

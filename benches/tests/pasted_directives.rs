@@ -9,7 +9,7 @@ use dovetail_testkit::process::{ReservedPort, TempDir};
 use dovetail_testkit::{Server, until};
 use serde_json::{Value, json};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 const OK: &str = "+OK\r\n";
 const PAID: &str = "$4\r\npaid\r\n";
 /// A slow machine must cause neither an error nor a failover.

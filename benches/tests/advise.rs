@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use dovetail_testkit::process::{TempDir, free_port};
 use dovetail_testkit::{Client, Server, until};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 /// These keys take about 5 MB, so they do not quite fit into the cache.
 const LOOP_KEYS: usize = 500;
 const VALUE_BYTES: usize = 10_000;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use dovetail_testkit::process::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 
 /// A sampling policy and a deterministic one, in a cache that suits the traces of [`Lab::write_trace`].
 const SWEEP: &str = "miss-ratio policy=lru,sieve cache=50 --rounds 2";

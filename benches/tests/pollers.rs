@@ -10,7 +10,7 @@ use dovetail_testkit::process::TempDir;
 fn every_load_is_measured_with_its_counters() {
     let folder = TempDir::new().unwrap();
     let args = "pollers poller=select seconds=0.2 cores=free --rounds 1 --json record.json";
-    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-bench"))
         .current_dir(folder.path())
         .args(args.split(' '))
         .output()
@@ -40,7 +40,7 @@ fn every_load_is_measured_with_its_counters() {
 fn interrupt_prints_the_rounds_so_far() {
     let folder = TempDir::new().unwrap();
     let args = "pollers poller=poll load=busy cores=free --rounds 100000";
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_dovetail-bench"))
         .current_dir(folder.path())
         .args(args.split(' '))
         .stdout(Stdio::piped())

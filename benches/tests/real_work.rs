@@ -12,7 +12,7 @@ const MEMORY: &str = "\"resident memory per item, bytes\"";
 fn run(params: &str) -> Result<String, String> {
     let folder = TempDir::new().expect("a folder can be created");
     let fixed = "real-work server=dovetail clients=2 seconds=0.001 cores=free --rounds 1 --json record.json";
-    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-plugins"))
+    let output = Command::new(env!("CARGO_BIN_EXE_dovetail-bench"))
         .current_dir(folder.path())
         .args(fixed.split(' '))
         .args(params.split(' '))
