@@ -31,7 +31,8 @@ pub mod transcript;
 pub mod writes;
 
 pub use dovetail_testkit::{Address, Client, Launch, Server, Value, uninterrupted, until};
-pub use dovetail_testkit::{certificates, client, deadline, process, proxy, value};
+pub use dovetail_testkit::{Cluster, Info, Members, Node, Replicated, Sentinels, eventually};
+pub use dovetail_testkit::{certificates, client, deadline, node, process, proxy, value};
 pub use setup::Setup;
 
 /// The folder `tests`, which has the scripts and data of the tests.

@@ -263,6 +263,18 @@ impl Client {
         self.call(&line.split(' ').collect::<Vec<_>>())
     }
 
+    /// Like [`Self::say`], for a command that must succeed.
+    ///
+    /// # Errors
+    /// As `call`, and when the reply is an error.
+    pub fn run(&mut self, line: &str) -> Result<Value> {
+        let reply = self.say(line).with_context(|| format!("{line:.100}"))?;
+        if reply.is_error() {
+            bail!("{line:.100}: {reply}");
+        }
+        Ok(reply)
+    }
+
     /// Sends a command and checks that the reply has exactly these bytes.
     ///
     /// # Errors
@@ -344,10 +356,9 @@ impl Client {
     /// # Errors
     /// When the deadline passes or the connection fails.
     pub fn await_clients(&mut self, count: usize) -> Result<()> {
-        let line = format!("connected_clients:{count}\r\n");
         until(&format!("the server has {count} clients"), || {
-            let info = self.say("INFO clients")?.text();
-            Ok(info.contains(&line).then_some(()))
+            let connected: usize = self.info_of("clients")?.parse("connected_clients")?;
+            Ok((connected == count).then_some(()))
         })
     }
 

@@ -10,19 +10,25 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rustix::net::{self, AddressFamily, SocketType};
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use crate::client::{Address, Client};
 use crate::deadline::{TIMEOUT, until};
 use crate::value::Value;
 
-/// A temporary folder. It is removed when this value is dropped, unless the test has failed.
-#[derive(Debug)]
-pub struct TempDir(tempfile::TempDir);
+/// The file in a server's folder that [`Launch::config`] writes.
+pub const CONFIG_FILE: &str = "server.conf";
+/// The file in a server's folder that collects the output of each start.
+pub const LOG_FILE: &str = "stdout.log";
+
+/// A temporary folder. It is removed when its last clone is dropped, unless the test has failed.
+#[derive(Clone, Debug)]
+pub struct TempDir(Arc<tempfile::TempDir>);
 
 impl TempDir {
     /// Creates a new temporary folder.
@@ -39,8 +45,9 @@ impl TempDir {
     /// When it cannot be created, or `parent` does not exist.
     pub fn new_in(parent: &Path) -> Result<Self> {
         let folder =
-            tempfile::TempDir::with_prefix_in("dovetail-tmp-", std::path::absolute(parent)?);
-        folder.map(Self).context("making a temporary folder")
+            tempfile::TempDir::with_prefix_in("dovetail-tmp-", std::path::absolute(parent)?)
+                .context("making a temporary folder")?;
+        Ok(Self(Arc::new(folder)))
     }
 
     /// Its path.
@@ -52,7 +59,9 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        self.0.disable_cleanup(std::thread::panicking());
+        if let Some(folder) = Arc::get_mut(&mut self.0) {
+            folder.disable_cleanup(std::thread::panicking());
+        }
     }
 }
 
@@ -61,51 +70,55 @@ impl Drop for TempDir {
 /// # Errors
 /// When no port is free.
 pub fn free_port() -> Result<u16> {
-    /// The number of ports that are remembered. The system has many more to choose from.
-    const REMEMBERED: usize = 1024;
-    // A port stays free until its server has started, so the system may offer it again meanwhile.
-    static RECENT: Mutex<VecDeque<u16>> = Mutex::new(VecDeque::new());
-
-    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-    for _ in 0..REMEMBERED {
-        let port = ReservedPort::new()
-            .context("looking for a free port")?
-            .number();
-        if recent.contains(&port) {
-            continue;
-        }
-
-        recent.truncate(REMEMBERED - 1);
-        recent.push_front(port);
-        return Ok(port);
-    }
-    bail!("the system offers only ports that other tests have got")
+    Ok(ReservedPort::new()?.number())
 }
 
-/// A port on 127.0.0.1 that the system gives to nobody else while this value lives. On Linux, a server can listen on it
-/// meanwhile, so it keeps its port while it is down.
+/// A port on 127.0.0.1 on which a server can listen. Linux gives it to nobody else while this value lives, so the server
+/// keeps its port while it is down.
 #[derive(Debug)]
 pub struct ReservedPort {
     number: u16,
-    _socket: OwnedFd,
+    /// On other systems, the socket would keep the server out too.
+    _socket: Option<OwnedFd>,
 }
 
 impl ReservedPort {
-    /// Asks the system for a port, with a socket that never listens.
-    ///
-    /// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
-    /// listening copy would accept the first connection meant for the server, and then reset it.
+    /// Reserves a port that no other test of this process has got lately.
     ///
     /// # Errors
     /// When no port is free.
     pub fn new() -> Result<Self> {
+        /// The number of ports that are remembered. The system has many more to choose from.
+        const REMEMBERED: usize = 1024;
+        // A port from `free_port` stays free until its server has started, so the system may offer it again meanwhile.
+        static RECENT: Mutex<VecDeque<u16>> = Mutex::new(VecDeque::new());
+
+        let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+        for _ in 0..REMEMBERED {
+            let port = Self::bind().context("looking for a free port")?;
+            if recent.contains(&port.number) {
+                continue;
+            }
+
+            recent.truncate(REMEMBERED - 1);
+            recent.push_front(port.number);
+            return Ok(port);
+        }
+        bail!("the system offers only ports that other tests have got")
+    }
+
+    /// Asks the system for a port, with a socket that never listens.
+    ///
+    /// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
+    /// listening copy would accept the first connection meant for the server, and then reset it.
+    fn bind() -> Result<Self> {
         let socket = tcp_socket()?;
         // This lets the server bind the port while this socket or a copy exists.
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
         net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
         Ok(Self {
             number: SocketAddrV4::try_from(net::getsockname(&socket)?)?.port(),
-            _socket: socket,
+            _socket: cfg!(target_os = "linux").then_some(socket),
         })
     }
 
@@ -186,12 +199,15 @@ pub fn compresses_all_strings() -> bool {
 /// The program, options and configuration of a server to start.
 #[derive(Clone, Debug)]
 pub struct Launch {
+    wrapper: Vec<String>,
     program: PathBuf,
+    args: Vec<String>,
     options: Vec<(String, Vec<String>)>,
     file: Option<String>,
     text: Option<String>,
     stdin: Option<Vec<u8>>,
     environment: Vec<(String, String)>,
+    timeout: Duration,
 }
 
 impl Launch {
@@ -235,13 +251,54 @@ impl Launch {
     #[must_use]
     pub fn bare(program: &Path) -> Self {
         Self {
+            wrapper: Vec::new(),
             program: program.to_owned(),
+            args: Vec::new(),
             options: Vec::new(),
             file: None,
             text: None,
             stdin: None,
             environment: Vec::new(),
+            timeout: TIMEOUT,
         }
+    }
+
+    /// Runs the program through a command that replaces itself with it, such as `taskset -c 1`.
+    #[must_use]
+    pub fn through(mut self, wrapper: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.wrapper.extend(wrapper.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds arguments that come first, such as a subcommand. In them, `{port}` stands for the port. A program that gets its
+    /// port in this way gets neither `--port` nor `--dir`.
+    #[must_use]
+    pub fn args(mut self, args: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.args.extend(args.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets how long a [`Node`](crate::Node) waits for a reply or a state of this server. Large datasets need more than
+    /// [`TIMEOUT`].
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The first argument of an option.
+    pub(crate) fn value_of(&self, name: &str) -> Option<&str> {
+        let (_, args) = self.options.iter().find(|(known, _)| known == name)?;
+        args.first().map(String::as_str)
+    }
+
+    /// Makes later starts use the configuration file as they find it.
+    pub(crate) fn keep_config_file(&mut self) {
+        self.text = None;
     }
 
     /// Sets a variable in the environment of the server.
@@ -292,7 +349,7 @@ impl Launch {
     /// Writes this text to a configuration file, `server.conf` in the server's folder.
     #[must_use]
     pub fn config(mut self, text: &str) -> Self {
-        self.file = Some("server.conf".to_owned());
+        self.file = Some(CONFIG_FILE.to_owned());
         self.text = Some(text.to_owned());
         self
     }
@@ -356,7 +413,16 @@ impl Launch {
     }
 
     fn command(&self, dir: &TempDir, port: u16) -> Result<Command> {
-        let mut command = Command::new(&self.program);
+        let mut command = match self.wrapper.split_first() {
+            None => Command::new(&self.program),
+            Some((wrapper, args)) => {
+                let mut command = Command::new(wrapper);
+                command.args(args).arg(&self.program);
+                command
+            }
+        };
+        let port = port.to_string();
+        command.args(self.args.iter().map(|arg| arg.replace("{port}", &port)));
         command.envs(self.environment.iter().cloned());
         if let Some(file) = &self.file {
             if let Some(text) = &self.text {
@@ -367,8 +433,9 @@ impl Launch {
         if self.stdin.is_some() {
             command.arg("-");
         }
-        command.arg("--port").arg(port.to_string());
-        command.arg("--dir").arg(dir.path());
+        if !self.args.iter().any(|arg| arg.contains("{port}")) {
+            command.arg("--port").arg(port).arg("--dir").arg(dir.path());
+        }
         for (name, args) in &self.options {
             command.arg(format!("--{name}")).args(args);
         }
@@ -390,7 +457,7 @@ pub struct Server {
     child: Child,
     port: u16,
     log: PathBuf,
-    dir: Option<TempDir>,
+    dir: TempDir,
     ended: Option<ExitStatus>,
 }
 
@@ -400,7 +467,7 @@ impl Server {
     /// # Errors
     /// When the program cannot be run.
     pub fn spawn(mut command: Command, dir: TempDir, port: u16) -> Result<Self> {
-        let log = dir.path().join("stdout.log");
+        let log = dir.path().join(LOG_FILE);
         let out = append(&log)?;
         command.current_dir(dir.path());
         let child = command.stdout(out.try_clone()?).stderr(out).spawn();
@@ -409,7 +476,7 @@ impl Server {
             child: child.with_context(|| format!("starting the server {program}"))?,
             port,
             log,
-            dir: Some(dir),
+            dir,
             ended: None,
         })
     }
@@ -454,14 +521,14 @@ impl Server {
                     self.log()
                 );
             }
-            std::thread::sleep(std::time::Duration::from_millis(2));
+            std::thread::sleep(Duration::from_millis(2));
         }
     }
 
     /// Its output on standard output and standard error.
     #[must_use]
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+        log_in(self.dir())
     }
 
     /// The file with its output.
@@ -489,15 +556,9 @@ impl Server {
     }
 
     /// Its folder.
-    ///
-    /// # Panics
-    /// Never: the folder lives as long as the server.
     #[must_use]
     pub fn dir(&self) -> &Path {
-        self.dir
-            .as_ref()
-            .expect("the directory lives as long as the server")
-            .path()
+        self.dir.path()
     }
 
     /// A new connection over TCP.
@@ -556,6 +617,14 @@ impl Server {
         Ok(self.ended)
     }
 
+    /// Whether it has ended. This leaves the exit status for [`Self::poll_exit`].
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let process = WaitId::Pid(Pid::from_child(&self.child));
+        self.ended.is_some() || matches!(waitid(process, options), Ok(Some(_)))
+    }
+
     /// Waits until the server has ended. Returns the exit code, or 128 plus the signal.
     ///
     /// # Errors
@@ -566,7 +635,7 @@ impl Server {
             if let Some(status) = self.poll_exit()? {
                 return Ok(exit_code(status));
             }
-            std::thread::sleep(std::time::Duration::from_millis(2));
+            std::thread::sleep(Duration::from_millis(2));
         }
         bail!("the server doesn't end; its log:\n{}", tail(&self.log()))
     }
@@ -586,13 +655,9 @@ impl Server {
     }
 
     /// Kills the server if it still runs, and returns its folder for another start.
-    ///
-    /// # Panics
-    /// Never: only this function takes the folder, and it consumes the server.
     #[must_use]
-    pub fn into_dir(mut self) -> TempDir {
-        self.kill();
-        self.dir.take().expect("taken only here")
+    pub fn into_dir(self) -> TempDir {
+        self.dir.clone()
     }
 
     /// The CPU time it has used so far, user and system, in microseconds.
@@ -633,6 +698,11 @@ pub fn exit_code(status: ExitStatus) -> i32 {
         .code()
         .or_else(|| status.signal().map(|signal| 128 + signal))
         .unwrap_or(-1)
+}
+
+/// The output of the servers that have run in a folder.
+pub(crate) fn log_in(dir: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(dir.join(LOG_FILE)).unwrap_or_default()).into_owned()
 }
 
 /// The last lines of a log.

@@ -1,0 +1,113 @@
+//! Sentinels that watch one primary.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{Replicated, running, start_all};
+use crate::node::{Node, eventually};
+use crate::process::{CONFIG_FILE, Launch};
+
+/// Sentinels whose quorum is their majority. They find each other and the replicas by themselves.
+#[derive(Debug)]
+pub struct Sentinels {
+    /// The sentinels. Each keeps its state when it restarts.
+    pub nodes: Vec<Node>,
+    name: String,
+    replicas: usize,
+}
+
+impl Sentinels {
+    /// Starts three sentinels with the program of the primary. They notice a failure after a second.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn start(servers: &Replicated, name: &str) -> Result<Self> {
+        let launch = Launch::bare(servers.primary.launch().program());
+        let directives = format!(
+            "sentinel down-after-milliseconds {name} 1000\n\
+             sentinel failover-timeout {name} 4000\n"
+        );
+        Self::of(Node::several(&launch, 3)?, servers, name, &directives)
+    }
+
+    /// Starts nodes that are down as sentinels, which know the primary of `servers` by `name`. Their launches must have no
+    /// options that only servers take. The `directives` end each configuration file.
+    ///
+    /// # Errors
+    /// When a sentinel does not start, or the group does not become ready.
+    pub fn of(
+        mut nodes: Vec<Node>,
+        servers: &Replicated,
+        name: &str,
+        directives: &str,
+    ) -> Result<Self> {
+        let primary = servers.primary.public_address();
+        let (ip, port, quorum) = (primary.ip(), primary.port(), nodes.len() / 2 + 1);
+        let file =
+            format!("bind 127.0.0.1\nsentinel monitor {name} {ip} {port} {quorum}\n{directives}");
+        for node in &mut nodes {
+            fs::write(node.dir().join(CONFIG_FILE), &file)?;
+            node.set_launch(&node.launch().clone().reuse(CONFIG_FILE).flag("sentinel"));
+        }
+        start_all(&mut nodes)?;
+
+        let sentinels = Self {
+            nodes,
+            name: name.to_owned(),
+            replicas: servers.replicas.len(),
+        };
+        let all = sentinels.nodes.iter().chain(servers.nodes());
+        eventually(all, || sentinels.check_discovery())?;
+        Ok(sentinels)
+    }
+
+    /// Waits until each running sentinel knows all replicas and all other sentinels.
+    ///
+    /// # Errors
+    /// As [`eventually`].
+    pub fn await_ready(&self) -> Result<()> {
+        eventually(&self.nodes, || self.check_discovery())
+    }
+
+    /// The address of the primary.
+    ///
+    /// # Errors
+    /// Unless all running sentinels name the same one.
+    pub fn primary(&self) -> Result<SocketAddr> {
+        let named: BTreeSet<SocketAddr> = running(&self.nodes)
+            .map(|sentinel| sentinel.named_primary(&self.name))
+            .collect::<Result<_>>()?;
+        ensure!(named.len() <= 1, "the sentinels name {named:?}");
+        named.first().copied().context("no sentinel runs")
+    }
+
+    fn check_discovery(&self) -> Result<()> {
+        for sentinel in running(&self.nodes) {
+            let known = sentinel.client()?.info_of("sentinel")?.record("master0")?;
+            ensure!(
+                known.parse::<usize>("slaves")? == self.replicas
+                    && known.parse::<usize>("sentinels")? == self.nodes.len(),
+                "the sentinel on port {} knows only {known}",
+                sentinel.port()
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    /// The address that this sentinel or member gives for the primary with this `name`.
+    ///
+    /// # Errors
+    /// When it gives none.
+    pub fn named_primary(&self, name: &str) -> Result<SocketAddr> {
+        let reply = self.run(&format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"))?;
+        let [ip, port] = reply.elements() else {
+            bail!("port {} names no primary: {reply}", self.port());
+        };
+        Ok(SocketAddr::new(ip.text().parse()?, port.text().parse()?))
+    }
+}
