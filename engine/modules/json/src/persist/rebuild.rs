@@ -25,7 +25,8 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
     };
 
     let mut walk = Walk::from(large, from.0);
-    while walk.offset < from.0 + LONG_BYTES
+    let end = from.0 + walk.part_bytes(LONG_BYTES);
+    while walk.offset < end
         && let Some(token) = walk.next()
     {
         match token {

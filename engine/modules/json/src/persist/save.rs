@@ -9,7 +9,7 @@ use crate::document::{Document, Storage};
 use crate::text;
 use dovetail_seam::value_type::{ItemWriter, Position, ValueType, WHOLE_TEXT_BYTES_MAX};
 
-/// A part ends when it has printed this many bytes.
+/// A part usually ends when it has printed this many bytes.
 const PART_BYTES: usize = 32 << 10;
 /// The second number of a position during the pass that writes. Before that, it is the count of bytes so far.
 const WRITING: usize = usize::MAX;
@@ -69,7 +69,8 @@ fn print_part(walk: &mut Walk<'_>, out: &mut Vec<u8>) -> Option<usize> {
             .map_or([b'"'; 2], |container| text::brackets(container.has_names))
     };
 
-    while out.len() < PART_BYTES {
+    let part_bytes = walk.part_bytes(PART_BYTES);
+    while out.len() < part_bytes {
         let token = walk.next()?;
         if let Token::Open { position: 1.., .. } | Token::Entries { position: 1.., .. } = token {
             out.push(b',');

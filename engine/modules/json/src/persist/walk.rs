@@ -8,6 +8,8 @@ use crate::document::tree::{Body, Content, Large};
 
 /// The most bytes of a large string in one step.
 const STRING_STEP_BYTES: usize = 16 << 10;
+/// A part has at least this many bytes for each step that it took to find its beginning.
+const BYTES_PER_SKIPPED_STEP: usize = 4;
 
 /// One step of a [`Walk`]. `position` is that of the first entry in its container.
 #[derive(Debug)]
@@ -42,6 +44,8 @@ pub(super) struct Walk<'a> {
     pub(super) open: Vec<OpenNode<'a>>,
     /// The current offset: 0 at the beginning, and higher after each step.
     pub(super) offset: usize,
+    /// The number of steps that it took to find the first offset.
+    skipped: usize,
 }
 
 impl<'a> Walk<'a> {
@@ -51,13 +55,21 @@ impl<'a> Walk<'a> {
             root: Some(root),
             open: Vec::new(),
             offset: 0,
+            skipped: 0,
         };
         while walk.offset < offset && walk.next().is_some() {
+            walk.skipped += 1;
             if walk.open.last().is_some_and(|node| node.end <= offset) {
                 walk.leave();
             }
         }
         walk
+    }
+
+    /// The size of the part that begins here. Far into a wide container it exceeds `usual`, or the searches for the
+    /// beginnings would take quadratic time.
+    pub(super) fn part_bytes(&self, usual: usize) -> usize {
+        usual.max(self.skipped * BYTES_PER_SKIPPED_STEP)
     }
 
     /// Skips the rest of the innermost open node, and its [`Token::Close`].
@@ -123,5 +135,36 @@ impl<'a> Iterator for Walk<'a> {
                 Some(Token::Close(large))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Walk;
+    use crate::document::{Document, LOADED_DEPTH_MAX, Storage};
+    use crate::text;
+
+    #[test]
+    fn the_searches_for_all_parts_of_a_wide_array_take_linear_time() {
+        let element = format!("\"{}\"", "x".repeat(1000));
+        let json = format!("[{}]", vec![element; 4000].join(","));
+        let document = Document::new(&text::parse(&json, LOADED_DEPTH_MAX).unwrap().bytes);
+        let Storage::Large(root) = document.root().0 else {
+            panic!("the array is packed");
+        };
+
+        let mut walk = Walk::from(root, 0);
+        let mut skipped = 0;
+        loop {
+            let end = walk.offset + walk.part_bytes(1);
+            while walk.offset < end && walk.next().is_some() {}
+            if walk.is_finished() {
+                break;
+            }
+            walk = Walk::from(root, walk.offset);
+            skipped += walk.skipped;
+        }
+
+        assert!((1..root.memory() / 3).contains(&skipped), "{skipped} steps");
     }
 }
