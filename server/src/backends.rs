@@ -557,6 +557,8 @@ fn check_name(
 }
 
 #[cfg(test)]
+mod counter_tests;
+#[cfg(test)]
 mod parameter_tests;
 
 #[cfg(test)]

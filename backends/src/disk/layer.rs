@@ -2,6 +2,7 @@
 
 use crate::persistence::JobSave;
 use dovetail_base::Micros;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::disk::{
     Access, Claim, Disk, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
 };
@@ -128,6 +129,11 @@ pub trait Layer: fmt::Debug + Send + 'static {
     /// See [`Disk::take_finished_sync`].
     fn take_finished_sync(&mut self, below: &mut dyn Disk) -> Option<FinishedSync> {
         below.take_finished_sync()
+    }
+
+    /// See [`Disk::report_counters`].
+    fn report_counters(&self, below: &dyn Disk, counters: &mut Counters) {
+        below.report_counters(counters);
     }
 }
 
@@ -300,5 +306,9 @@ impl<L: Layer> Disk for Layered<L> {
 
     fn folder_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
         self.below.folder_names(path)
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.layer.report_counters(&*self.below, counters);
     }
 }

@@ -22,6 +22,7 @@ use crate::sys::ready::{Interest, Ready};
 use crate::sys::{Fd, is_interrupted, process, socket, would_block};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{
     CallCounts, Close, Event, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions,
     Switchable, SystemError, Target, Wake,
@@ -82,6 +83,13 @@ pub trait ReadySource: Sized {
     fn admit(&self, _fd: BorrowedFd<'_>) -> Result<(), SystemError> {
         Ok(())
     }
+    /// How many system calls the source has made since it was opened, for the statistics. The number must never fall. With
+    /// the default, `None`, each wait counts as one call, and each change as [`Self::CALLS_PER_CHANGE`].
+    fn syscalls(&self) -> Option<u64> {
+        None
+    }
+    /// See [`Poller::report_counters`].
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// A poller on top of a [`ReadySource`].
@@ -113,7 +121,10 @@ pub struct Readiness<S> {
     receive_buffer: Box<[u8]>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
     kept: Input,
+    /// The calls for sockets, without those of the source.
     calls: CallCounts,
+    /// The system calls of the source, unless it counts them itself.
+    assumed_source_calls: u64,
 }
 
 /// The result of processing one ready connection.
@@ -140,7 +151,7 @@ impl<S: ReadySource> Readiness<S> {
             return;
         }
 
-        self.calls.syscalls += S::CALLS_PER_CHANGE;
+        self.assumed_source_calls += S::CALLS_PER_CHANGE;
         match self
             .source
             .change(conn.fd.as_fd(), id.to_bits(), conn.registered, wanted)
@@ -172,7 +183,7 @@ impl<S: ReadySource> Readiness<S> {
         let was = std::mem::replace(&mut conn.registered, Interest::NONE);
         self.writers -= usize::from(was.write);
         if was != Interest::NONE {
-            self.calls.syscalls += S::CALLS_PER_CHANGE;
+            self.assumed_source_calls += S::CALLS_PER_CHANGE;
             // An error means that the socket was not registered.
             let _ = self
                 .source
@@ -347,7 +358,7 @@ impl<S: ReadySource> Readiness<S> {
     }
 
     fn wait_for_ready(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
-        self.calls.syscalls += 1;
+        self.assumed_source_calls += 1;
         match self.source.wait(timeout, &mut self.ready) {
             Err(fault) if !is_interrupted(fault) => Err(fault),
             _ => Ok(()),
@@ -438,6 +449,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
             kept: Input::default(),
             calls: CallCounts::default(),
+            assumed_source_calls: 0,
         })
     }
 
@@ -481,7 +493,11 @@ impl<S: ReadySource> Poller for Readiness<S> {
             return;
         };
         if !listen_socket.is_paused {
-            listeners::unregister(&mut self.source, &listen_socket, &mut self.calls);
+            listeners::unregister(
+                &mut self.source,
+                &listen_socket,
+                &mut self.assumed_source_calls,
+            );
         }
         socket::shut_down(&listen_socket.fd);
     }
@@ -646,7 +662,13 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn stats(&self) -> PollerStats<'_> {
-        self.calls.into()
+        let mut calls = self.calls;
+        calls.syscalls += self.source.syscalls().unwrap_or(self.assumed_source_calls);
+        calls.into()
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.source.report_counters(counters);
     }
 }
 

@@ -28,6 +28,7 @@ use batches::IoRequest;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{
     CallCounts, Close, Event, Layers, OpenOptions, Poller, PollerStats, Reading, Share,
     SocketOptions, Switchable, SystemError, Target, ThreadLoad, Wake,
@@ -103,6 +104,8 @@ pub struct Threads<P> {
     loads: Vec<ThreadLoad>,
     /// The counts of system calls made by pollers that no longer exist.
     past_calls: CallCounts,
+    /// The totals that those pollers have reported.
+    past_counters: Counters,
 }
 
 /// The next event for the engine.
@@ -194,12 +197,16 @@ impl<P: SystemPoller> Threads<P> {
     fn replace_own(&mut self, own: P) -> Sockets {
         let past = std::mem::replace(&mut self.own, own);
         self.past_calls = past.stats().calls.after(self.past_calls);
+        past.report_counters(&mut self.past_counters);
+        self.past_counters.keep_totals();
         past.release()
     }
 
     /// Removes the I/O threads and the state of their connections from `self`, so that the caller can end them.
     fn take_threads(&mut self) -> IoThreadPool {
         self.past_calls = self.pool.calls_after(self.past_calls);
+        self.pool.report_counters(&mut self.past_counters);
+        self.past_counters.keep_totals();
         std::mem::take(&mut self.pool)
     }
 
@@ -318,6 +325,7 @@ impl<P: SystemPoller> Switchable for Threads<P> {
             own_meter: Meter::default(),
             loads: Vec::new(),
             past_calls: CallCounts::default(),
+            past_counters: Counters::default(),
         })
     }
 
@@ -529,5 +537,11 @@ impl<P: SystemPoller> Poller for Threads<P> {
             calls,
             threads: &self.loads,
         }
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.own.report_counters(counters);
+        self.pool.report_counters(counters);
+        counters.add_all(&self.past_counters);
     }
 }

@@ -18,6 +18,7 @@ use super::threads::SystemPoller;
 use crate::tls::{Credentials, TlsHost, reason};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{
     Close, Event, Layers, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions,
     Switchable, SystemError, Target, Wake,
@@ -408,6 +409,10 @@ impl<P: SystemPoller> Poller for Tls<P> {
 
     fn stats(&self) -> PollerStats<'_> {
         self.below.stats()
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.below.report_counters(counters);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use dovetail_bench::backends::persistence::PERSISTENCE_MODES;
 use dovetail_bench::base::{Micros, Now};
+use dovetail_bench::seam::counters::Counters;
 use dovetail_bench::seam::parameters::Parameter;
 use dovetail_bench::seam::persistence::{
     AofStart, AppendLog, Fsync, PersistResult, Persistence, PersistenceEntry, Progress, Save,
@@ -28,6 +29,8 @@ struct GroupCommit {
     end: u64,
     /// When the window closes. `None` while no record waits.
     due: Option<Micros>,
+    /// How many batches the AOF has got.
+    batches: u64,
 }
 
 fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
@@ -38,6 +41,7 @@ fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
         records: Vec::new(),
         end: 0,
         due: None,
+        batches: 0,
     })
 }
 
@@ -67,6 +71,7 @@ impl GroupCommit {
         if self.due.take().is_some() {
             let (records, end) = (std::mem::take(&mut self.records), self.end);
             self.inner().append(now, &records, end);
+            self.batches += 1;
         }
     }
 
@@ -140,5 +145,10 @@ impl Persistence for GroupCommit {
 
     fn log(&mut self) -> Option<&mut dyn AppendLog> {
         Some(self)
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        counters.total("batches", self.batches);
+        counters.level("waiting_bytes", self.records.len() as u64);
     }
 }

@@ -136,6 +136,27 @@ impl Drop for Server {
 }
 
 #[test]
+fn log_reports_its_counters_in_info() {
+    let options = "--persistence-backend group-commit --appendfsync always";
+    let mut server = Server::start(&folder("counters"), options);
+    server.await_backend("group-commit");
+    let batches = |server: &mut Server| -> u64 {
+        server
+            .info("backend_total_persistence_batches")
+            .parse()
+            .unwrap()
+    };
+
+    let before = batches(&mut server);
+    for _ in 0..3 {
+        assert_eq!(server.call("SET key value"), "OK");
+    }
+
+    assert!(batches(&mut server) >= before + 3);
+    assert_eq!(server.info("backend_level_persistence_waiting_bytes"), "0");
+}
+
+#[test]
 fn config_set_passes_a_parameter_to_the_running_log() {
     let folder = folder("window");
     let options = "--persistence-backend group-commit --appendfsync always";

@@ -375,6 +375,10 @@ impl Machine for Engine {
         self.hand_over_actions(out);
     }
 
+    fn begin_iteration(&mut self, out: &mut Outbox) {
+        self.server.stats.begin_iteration(out);
+    }
+
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
         self.server.now = now;
         self.handle_event(event);

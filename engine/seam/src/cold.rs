@@ -28,6 +28,7 @@ pub use checkpoint::{CheckpointEnd, Checkpoints, FileLayout, ImportedFile, Start
 
 use super::error::SeamError;
 use super::poller::Wake;
+use crate::counters::Counters;
 use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_base::Micros;
 use dovetail_config::Compression;
@@ -253,6 +254,9 @@ pub trait ColdStore: fmt::Debug {
     /// The bytes of memory in buffers that were taken from the global allocator. They do not count towards
     /// `maxmemory`: otherwise each spilled value would cause the next one to be spilled. Must cost O(1).
     fn buffer_memory(&self) -> usize;
+
+    /// Reports the store's own counters. Only `INFO backends` calls it.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// Everything that a store gets when it is opened.

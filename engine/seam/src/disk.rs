@@ -20,6 +20,7 @@ use super::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use super::persistence::{Save, SharedDisk};
 use super::poller::{SystemError, Wake};
 use super::save_file::{BackgroundSave, Packer, Part, RawData};
+use crate::counters::Counters;
 use bytes::Bytes;
 use dovetail_aof::FileChecksum;
 use dovetail_base::Micros;
@@ -387,6 +388,9 @@ pub trait Disk: fmt::Debug {
     fn folder_names(&mut self, _path: &Path) -> DiskResult<Vec<String>> {
         Ok(Vec::new())
     }
+    /// Reports the disk's own counters. Only `INFO backends` calls it, and only on the first handle. To count the work of
+    /// [other handles](Self::new_handle) too, share the numbers with them.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// Creates the file at `path`, which is going to take the place of the file `replaced`. It gets the mode and the group of that

@@ -171,6 +171,9 @@ impl EventLoop {
             out.thread_loads.clear();
             out.thread_loads.extend_from_slice(stats.threads);
         }
+        out.poller_counters.clear();
+        poller.report_counters(&mut out.poller_counters);
+        machine.begin_iteration(out);
 
         dispatch_events(poller, machine, out, counters, now);
         out.counters.events = counters.events;

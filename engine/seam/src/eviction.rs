@@ -1,5 +1,6 @@
 //! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full. Start with [`EvictionPolicy`].
 
+use crate::counters::Counters;
 use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
@@ -76,6 +77,9 @@ pub trait EvictionPolicy: Send {
     /// Drops some of the policy's data about removed keys, so that its memory stays proportional to the number of
     /// keys in the database. Called after new keys were added, and periodically.
     fn tidy(&mut self, _keys: &mut dyn Candidates, _steps: &mut u32) {}
+
+    /// Reports the policy's own counters. Only `INFO backends` calls it, and adds up those of all databases.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// The value of `maxmemory-policy` that selects no policy.

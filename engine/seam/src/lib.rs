@@ -27,7 +27,8 @@
 //! [`error::ErrorKind`], so that no caller needs to read a message.
 //!
 //! Beside the traits stands what each machine needs with them: the [`event_loop`] with [`busy_poll`], its [`outbound`]
-//! connections, and the events of its log ([`log_event`]). A backend can declare [`parameters`] that tune it.
+//! connections, and the events of its log ([`log_event`]). A backend can declare [`parameters`] that tune it,
+//! and report [`counters`] of its work.
 
 #![forbid(unsafe_code)]
 
@@ -36,6 +37,7 @@ pub mod busy_poll;
 pub mod cdc;
 pub mod cold;
 pub mod compression;
+pub mod counters;
 pub mod disk;
 pub mod error;
 pub mod event_loop;

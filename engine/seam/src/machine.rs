@@ -4,6 +4,7 @@
 //! simulation can repeat a run exactly.
 
 use super::busy_poll::{BusyPoll, BusyPollCounts};
+use super::counters::Counters;
 use super::poller::{
     CallCounts, Close, Endpoint, Event, Reading, Share, SocketOptions, SystemError, ThreadLoad,
 };
@@ -66,6 +67,8 @@ pub struct Outbox {
     pub counters: LoopCounters,
     /// The load of each I/O thread. Empty with `io-threads 1`.
     pub thread_loads: Vec<ThreadLoad>,
+    /// The poller's own counters. The loop replaces them after each wait, so the machine may take them.
+    pub poller_counters: Counters,
 }
 
 /// The counters of the event loop. They are not reset when the poller changes.
@@ -130,6 +133,8 @@ pub struct LoopCounters {
 pub trait Machine {
     /// Called before the first wait and after every switch of the poller, with the name of the poller.
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox);
+    /// Called after each wait, before its events. The counters in `out` then include all I/O of the earlier iterations.
+    fn begin_iteration(&mut self, _out: &mut Outbox) {}
     /// Handles one event. The machine keeps the replies until [`Self::drain_replies`].
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox);
     /// Hints that an event of this connection follows soon: the machine may load its state into the CPU cache.

@@ -21,6 +21,7 @@ pub use hot_backup::HotBackup;
 pub use log::{AofEnd, AofFailure, AofStart, AppendLog, Progress};
 pub use settings::{Fsync, Settings};
 
+use crate::counters::Counters;
 use crate::disk::Disk;
 use crate::parameters::{self, Parameter, Seam, Tunable};
 use dovetail_base::Now;
@@ -135,6 +136,9 @@ pub trait Persistence: fmt::Debug {
     fn log(&mut self) -> Option<&mut dyn AppendLog> {
         None
     }
+
+    /// Reports the counters of the backend and of its [log](Self::log). Only `INFO backends` calls it.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// A disk that the engine and its persistence share. The engine does not borrow it during a call to the backend.

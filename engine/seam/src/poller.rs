@@ -17,6 +17,7 @@ pub use stats::{CallCounts, PollerStats, ThreadLoad};
 pub use switch::{Layers, OpenOptions, RingFeatures, Switchable};
 pub use wake::Wake;
 
+use crate::counters::Counters;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use std::sync::Arc;
@@ -136,4 +137,8 @@ pub trait Poller {
     fn coming(&mut self) -> Option<ConnId> {
         None
     }
+
+    /// Reports the poller's own counters for `INFO backends`. The engine cannot reach the poller while a command runs, so
+    /// the loop calls this after each wait. It should only copy numbers.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }

@@ -11,6 +11,7 @@ pub use ack::{
 };
 pub use feed::{Feed, Piece, Position};
 
+use crate::counters::Counters;
 use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use crate::poller::Wake;
 use dovetail_base::{DbIndex, Micros};
@@ -84,6 +85,9 @@ pub trait ReplicationLink: fmt::Debug {
     fn upstream(&mut self) -> Option<&mut dyn Upstream> {
         None
     }
+
+    /// Reports the link's own counters. Only `INFO backends` calls it.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// A link that a server can follow as its primary, with `replicaof replication-log 0`.

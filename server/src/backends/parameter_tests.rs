@@ -88,7 +88,13 @@ fn backends() -> Result<Backends, BackendError> {
 }
 
 fn start(directives: &[(&str, &str)]) -> Result<Server, crate::Error> {
-    let backends = backends().unwrap();
+    start_with(backends().unwrap(), directives)
+}
+
+pub(super) fn start_with(
+    backends: Backends,
+    directives: &[(&str, &str)],
+) -> Result<Server, crate::Error> {
     let mut config = backends.default_config();
     let free = TcpListener::bind("127.0.0.1:0").unwrap();
     config.network.port = free.local_addr().unwrap().port();

@@ -24,6 +24,7 @@ use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Erasing, FileLayout,
     Handle, ImportedFile, ReadVisitor, Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
+use dovetail_seam::counters::Counters;
 use lengths::{Lengths, LengthsWriter};
 use std::collections::VecDeque;
 use std::io::Read;
@@ -356,6 +357,10 @@ impl ColdStore for Compressed {
     fn buffer_memory(&self) -> usize {
         let own = self.coder.buffer.capacity() + self.coder.codecs.memory() + self.backlog.bytes;
         self.inner.buffer_memory() + own
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.inner.report_counters(counters);
     }
 }
 

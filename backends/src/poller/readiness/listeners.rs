@@ -5,7 +5,7 @@ use crate::poller::sockets::OpenListener;
 use crate::sys::ready::Interest;
 use crate::sys::{is_out_of_resources, socket, would_block};
 use dovetail_base::{ConnId, ListenerId};
-use dovetail_seam::poller::{CallCounts, Event, SystemError};
+use dovetail_seam::poller::{Event, SystemError};
 use std::os::fd::AsFd;
 
 /// Whether an accept error is a failure of the listener itself, not of one client.
@@ -28,9 +28,9 @@ fn listener_token(listener: ListenerId) -> u64 {
 pub(super) fn unregister<S: ReadySource>(
     source: &mut S,
     listener: &OpenListener,
-    calls: &mut CallCounts,
+    assumed_calls: &mut u64,
 ) {
-    calls.syscalls += S::CALLS_PER_CHANGE;
+    *assumed_calls += S::CALLS_PER_CHANGE;
     let fd = listener.fd.as_fd();
     let token = listener_token(listener.id);
     let _ = source.change(fd, token, Interest::READ, Interest::NONE);
@@ -68,7 +68,7 @@ impl<S: ReadySource> Readiness<S> {
         // Accepting cannot work now. Stop watching the listener for a while, or the loop would spin.
         self.accepts_left = Some(0);
         let listener = &mut self.sockets.listeners[index];
-        unregister(&mut self.source, listener, &mut self.calls);
+        unregister(&mut self.source, listener, &mut self.assumed_source_calls);
         Some(self.accept_pause.begin(listener, fault))
     }
 
@@ -91,7 +91,7 @@ impl<S: ReadySource> Readiness<S> {
     pub(super) fn arm_listener(&mut self, at: usize) -> Result<(), SystemError> {
         let listen_socket = &mut self.sockets.listeners[at];
         Self::lower_descriptor(&self.source, &mut listen_socket.fd)?;
-        self.calls.syscalls += S::CALLS_PER_CHANGE;
+        self.assumed_source_calls += S::CALLS_PER_CHANGE;
         let fd = listen_socket.fd.as_fd();
         let token = listener_token(listen_socket.id);
         self.source

@@ -5,6 +5,7 @@ use crate::poller::sockets::{Conn, Fill, REPLY_KEPT_BYTES};
 use crate::poller::tls::Session;
 use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{CallCounts, Close, Event, Reading, Share};
 
 /// The most capacity that a batch's byte buffer keeps when it is emptied for reuse.
@@ -136,6 +137,8 @@ pub(super) struct Completions {
     pub(super) filled: usize,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
+    /// What the thread's poller has last reported.
+    pub(super) counters: Counters,
     /// Set in the last batch of an I/O thread, which has ended.
     pub(super) is_last: bool,
 }
@@ -183,6 +186,7 @@ impl Batch for Completions {
         self.received.append(&mut later.received);
         self.filled += std::mem::take(&mut later.filled);
         self.calls = later.calls;
+        std::mem::swap(&mut self.counters, &mut later.counters);
         self.is_last |= later.is_last;
     }
 

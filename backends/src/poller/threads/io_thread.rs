@@ -8,6 +8,7 @@ use crate::poller::sockets::{Fill, conn_of};
 use crate::sys::clock::ThreadClock;
 use crate::sys::eventfd::Waker;
 use dovetail_base::{ConnId, Micros};
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{CallCounts, Event, ThreadLoad};
 use std::sync::Arc;
 
@@ -52,6 +53,8 @@ pub(super) struct IoThread {
     pub(super) connections: usize,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
+    /// What the thread's poller has last reported.
+    pub(super) counters: Counters,
     /// The number of input events that the thread has reported.
     reads: u64,
     /// The number of replies that the thread was given.
@@ -93,6 +96,7 @@ impl IoThread {
             from: 0,
             connections: 0,
             calls: CallCounts::default(),
+            counters: Counters::default(),
             reads: 0,
             writes: 0,
             meter: Meter::default(),
@@ -168,6 +172,7 @@ impl IoThread {
 
         if has_some && !self.completions.is_last {
             self.calls = self.completions.calls;
+            std::mem::swap(&mut self.counters, &mut self.completions.counters);
         }
         if self.completions.bytes() >= WAITING_BYTES_MAX {
             // The I/O thread may be asleep because too much of its input was unread: wake it.

@@ -9,6 +9,7 @@ use crate::poller::sockets::{Conn, Pending, Phase, Sockets, conn_of};
 use crate::poller::tls::{Session, TlsState};
 use crate::sys::eventfd::Waker;
 use dovetail_base::ConnId;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{CallCounts, Event, SystemError};
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -56,6 +57,13 @@ impl IoThreadPool {
     pub(super) fn calls_after(&self, past: CallCounts) -> CallCounts {
         let io_threads = self.io_threads.iter();
         io_threads.fold(past, |sum, io_thread| io_thread.calls.after(sum))
+    }
+
+    /// Adds the counters of the threads' pollers to `counters`.
+    pub(super) fn report_counters(&self, counters: &mut Counters) {
+        for io_thread in &self.io_threads {
+            counters.add_all(&io_thread.counters);
+        }
     }
 
     /// Hands the connection to the I/O thread that has the fewest connections.

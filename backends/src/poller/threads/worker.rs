@@ -307,6 +307,8 @@ impl<P: SystemPoller> Worker<P> {
     fn deliver(&mut self) {
         while !self.completions.is_empty() && self.ending.is_none() {
             self.completions.calls = self.poller.stats().calls;
+            self.completions.counters.clear();
+            self.poller.report_counters(&mut self.completions.counters);
             let Self {
                 queues,
                 completions,

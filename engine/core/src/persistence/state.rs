@@ -27,6 +27,7 @@ use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config};
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
+use dovetail_seam::counters::Counters;
 use dovetail_seam::disk::{DiskError, Open};
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::ChildProgress;
@@ -326,6 +327,11 @@ impl PersistenceState {
             flushed_at: None,
             aof_mismatch: None,
         })
+    }
+
+    /// Collects the counters of the backend.
+    pub(crate) fn report_counters(&self, counters: &mut Counters) {
+        self.store.report_counters(counters);
     }
 
     /// The name of the backend.

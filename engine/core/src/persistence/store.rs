@@ -5,6 +5,7 @@ use super::state::settings;
 use dovetail_base::Now;
 use dovetail_config::Config;
 use dovetail_dataset::rdb;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::persistence::{
     AofStart, AppendLog, Backlog, History, HotBackup, PersistError, PersistResult, Persistence,
     PersistenceEntry, Progress, Save, SaveKind, SharedDisk, StoredFile, StoredFiles,
@@ -70,6 +71,13 @@ impl Store {
 
     pub(super) fn log(&mut self) -> Option<&mut dyn AppendLog> {
         self.backend()?.log()
+    }
+
+    /// Collects the counters of the backend.
+    pub(super) fn report_counters(&self, counters: &mut Counters) {
+        if let Some(open) = &self.0 {
+            open.backend.borrow().report_counters(counters);
+        }
     }
 
     /// Calls `work` with the backend's backlog, if it keeps one.

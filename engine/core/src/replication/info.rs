@@ -9,6 +9,7 @@ use super::stream::history::ReplicationId;
 use crate::admin::{InfoFields, SampleValue, View, gauge};
 use crate::ctx::ServerCtx;
 use dovetail_config::Text;
+use dovetail_seam::counters::Counters;
 
 /// The `master_host` of a member that has no primary and does not serve. Sentinel also shows an unknown host like this.
 pub(super) const NO_HOST: &str = "?";
@@ -110,6 +111,18 @@ fn backlog_fields(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("repl_backlog_histlen").named("repl_backlog_history_bytes"),
         backlog.len(),
     );
+}
+
+/// Collects the counters of the acknowledgement policy.
+pub(crate) fn report_ack_counters(replication: &Replication, counters: &mut Counters) {
+    replication.ack_policy.report_counters(counters);
+}
+
+/// Collects the counters of the link, if there is one.
+pub(crate) fn report_link_counters(replication: &Replication, counters: &mut Counters) {
+    if let Some(open) = &replication.link {
+        open.link.report_counters(counters);
+    }
 }
 
 /// Writes the state of the link to the replication log, if there is one.

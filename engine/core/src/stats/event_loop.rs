@@ -5,6 +5,7 @@ use super::hotkeys::sample::age_hot_keys;
 use super::state::Stats;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::machine::{LoopCounters, Outbox};
 use dovetail_seam::poller::ThreadLoad;
 
@@ -26,6 +27,7 @@ pub(super) struct LoopStats {
     /// Whether the current iteration is a busy poll that has found nothing.
     is_empty_poll: bool,
     thread_loads: Vec<ThreadLoad>,
+    poller_counters: Counters,
     samples: u32,
     next_sample: Micros,
     /// By how much the commands of this iteration have exceeded [`FAST_COMMAND_NANOS`].
@@ -69,15 +71,28 @@ impl Stats {
         &self.event_loop.thread_loads
     }
 
+    /// The counters that the poller has reported itself.
+    pub(crate) const fn poller_counters(&self) -> &Counters {
+        &self.event_loop.poller_counters
+    }
+
+    /// Takes the counters of the event loop before any command of the iteration runs, so that INFO includes the I/O of all
+    /// requests that were answered before it.
+    #[inline]
+    pub(crate) fn begin_iteration(&mut self, out: &mut Outbox) {
+        let event_loop = &mut self.event_loop;
+        event_loop.counters = out.counters;
+        std::mem::swap(&mut event_loop.poller_counters, &mut out.poller_counters);
+        if out.wants_threads {
+            event_loop.thread_loads.clone_from(&out.thread_loads);
+        }
+    }
+
     /// Counts an iteration, with what the event loop reports in `out`.
     #[inline]
     pub(crate) fn count_iteration(&mut self, out: &Outbox) {
         self.event_loop.iterations += 1;
-        self.event_loop.counters = out.counters;
         self.event_loop.is_empty_poll = out.busy_poll.is_empty_poll(out.counters.events);
-        if out.wants_threads {
-            self.event_loop.thread_loads.clone_from(&out.thread_loads);
-        }
     }
 
     /// Counts the time and the commands of an iteration that has ended.

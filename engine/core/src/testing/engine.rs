@@ -278,6 +278,12 @@ impl Machine for TestEngine {
         }
     }
 
+    fn begin_iteration(&mut self, out: &mut Outbox) {
+        if let Ok(engine) = &mut self.engine {
+            engine.begin_iteration(out);
+        }
+    }
+
     fn on_event(&mut self, real: Now, event: Event<'_>, out: &mut Outbox) {
         let Ok(engine) = &mut self.engine else { return };
         if let Event::Accepted { conn, .. } = event {

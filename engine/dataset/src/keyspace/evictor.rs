@@ -9,6 +9,7 @@ use super::{Db, Key};
 use crate::value::{Value, object_in_memory};
 use ahash::RandomState;
 use dovetail_memory::{Among, EntryRef, NewKeys, Store};
+use dovetail_seam::counters::Counters;
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, Scope, Touch, Victim,
 };
@@ -94,6 +95,11 @@ impl Evictor {
     /// Whether `key` is the next victim, which the policy no longer tracks.
     fn has_picked(&self, key: Locator) -> bool {
         self.candidate.is_some_and(|(victim, _)| victim.key == key)
+    }
+
+    /// Collects the counters of the policy.
+    pub(super) fn report_counters(&self, counters: &mut Counters) {
+        self.policy.borrow().report_counters(counters);
     }
 
     /// The memory of the policy, and of the keys that it has refused.

@@ -10,6 +10,7 @@ use dovetail_base::DbIndex;
 use dovetail_config::{Config, EventClasses};
 use dovetail_memory::{ColdCounts, ObjectWalk};
 use dovetail_seam::cold::Refusal;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::eviction::{PolicyEntry, PolicyMemory, Touch};
 use std::rc::Rc;
 
@@ -203,6 +204,13 @@ impl Keyspace {
                 );
                 self.eviction.evict_idle(&mut self.dbs, steps, on_evicted)
             }
+        }
+    }
+
+    /// Collects the counters of the eviction policies of all databases.
+    pub fn report_policy_counters(&self, counters: &mut Counters) {
+        for evictor in self.dbs.iter().filter_map(|db| db.evictor.as_ref()) {
+            evictor.report_counters(counters);
         }
     }
 

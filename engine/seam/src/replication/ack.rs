@@ -1,5 +1,6 @@
 //! The seam that decides how many replicas must acknowledge a write before the client gets its reply.
 
+use crate::counters::Counters;
 use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
 use dovetail_base::ConnId;
 use std::fmt;
@@ -69,6 +70,8 @@ pub trait AckPolicy: fmt::Debug {
     fn on_replica_gone(&mut self, replica: ConnId);
     /// The client may get the replies to all writes before this offset.
     fn released_offset(&self) -> u64;
+    /// Reports the policy's own counters. Only `INFO backends` calls it.
+    fn report_counters(&self, _counters: &mut Counters) {}
 }
 
 /// Makes a policy for a dataset with this many copies, including the copy of the primary.

@@ -5,6 +5,7 @@
 
 use super::session::Session;
 use super::{LinkNotice, LinkRole, LinkStatus, LinkUpdate, ReplicationLink};
+use crate::counters::Counters;
 use crate::poller::Wake;
 use bytes::Bytes;
 use dovetail_base::Micros;
@@ -46,6 +47,7 @@ pub struct Position {
 }
 
 type Consumer = Box<dyn FnMut(&Piece) -> Poll<io::Result<()>>>;
+type CounterReporter = Box<dyn Fn(&mut Counters)>;
 
 /// A [`ReplicationLink`] that passes the server's data to a closure, the consumer, one [`Piece`] at a time.
 ///
@@ -61,6 +63,7 @@ type Consumer = Box<dyn FnMut(&Piece) -> Poll<io::Result<()>>>;
 /// A shutdown waits up to `shutdown-timeout` for changes that are not stored, but not for a snapshot.
 pub struct Feed {
     consumer: Consumer,
+    counter_reporter: CounterReporter,
     waker: Arc<dyn Wake>,
     role: LinkRole,
     session: Option<Session>,
@@ -83,6 +86,7 @@ impl Feed {
     ) -> Self {
         Self {
             consumer: Box::new(consumer),
+            counter_reporter: Box::new(|_| {}),
             waker,
             role: LinkRole::Replica,
             session: None,
@@ -101,6 +105,13 @@ impl Feed {
     #[must_use]
     pub fn resuming(self, stored: Option<Position>) -> Self {
         Self { stored, ..self }
+    }
+
+    /// Lets `report` answer [`ReplicationLink::report_counters`]. It can share an `Rc<Cell<u64>>` with the consumer.
+    #[must_use]
+    pub fn with_counters(mut self, report: impl Fn(&mut Counters) + 'static) -> Self {
+        self.counter_reporter = Box::new(report);
+        self
     }
 
     /// Offers pieces until the consumer or the engine makes the feed wait.
@@ -219,6 +230,10 @@ impl ReplicationLink for Feed {
             sequence: self.stored_pieces,
             problem: problem.unwrap_or_default().to_owned(),
         }
+    }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        (self.counter_reporter)(counters);
     }
 }
 

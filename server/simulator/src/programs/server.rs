@@ -251,6 +251,10 @@ impl Machine for Server {
         self.engine.start(now, poller, out);
     }
 
+    fn begin_iteration(&mut self, out: &mut Outbox) {
+        self.engine.begin_iteration(out);
+    }
+
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
         self.engine.on_event(now, event, out);
     }

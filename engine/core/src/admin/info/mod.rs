@@ -4,6 +4,7 @@
 //! [`InfoFields`]. The metrics of the process are read at most once per call.
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
+mod backends;
 mod fields;
 mod keysizes;
 mod reports;
@@ -130,6 +131,7 @@ const SECTIONS: &[Section] = &[
     ("Keyspace", Shown::ByDefault, stats::info::keyspace),
     ("Hotkeys", Shown::ByDefault, stats::info::hotkeys),
     ("TLS", Shown::WithAll, server::tls),
+    ("Backends", Shown::WithAll, backends::backends),
     ("Conditions", Shown::WithAll, conditions),
     ("Debug", Shown::ByName, stats::info::debug),
 ];

@@ -78,6 +78,7 @@ use dovetail_base::map::{Map, map};
 use dovetail_config::Config;
 use dovetail_memory::{Dropped, HeapPages, Lookup, Store, heap_bytes};
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
+use dovetail_seam::counters::Counters;
 use fetch::{Read, ReadQueue};
 use pages::Paging;
 use retained::Retained;
@@ -258,6 +259,11 @@ impl Tier {
     pub fn reset_stats(&self) {
         self.stats.take();
         self.sizes_at_reset.set(self.sizes());
+    }
+
+    /// Collects the counters of the store.
+    pub fn report_counters(&self, counters: &mut Counters) {
+        self.store.borrow().report_counters(counters);
     }
 
     /// The sizes of the store.
