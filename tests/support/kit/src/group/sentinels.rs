@@ -39,17 +39,49 @@ impl Sentinels {
     /// # Errors
     /// When a sentinel does not start, or the group does not become ready.
     pub fn of(
-        mut nodes: Vec<Node>,
+        nodes: Vec<Node>,
         servers: &Replicated,
         name: &str,
         directives: &str,
     ) -> Result<Self> {
+        Self::with_directives(nodes, servers, name, |_| directives.to_owned())
+    }
+
+    /// Like [`Self::of`], but the sentinels know each other from their start, which saves the seconds until their next hellos.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn acquainted(
+        nodes: Vec<Node>,
+        servers: &Replicated,
+        name: &str,
+        directives: &str,
+    ) -> Result<Self> {
+        let ports: Vec<u16> = nodes.iter().map(Node::port).collect();
+        Self::with_directives(nodes, servers, name, |node| {
+            let line = |&port: &u16| {
+                if port == node.port() {
+                    format!("sentinel myid {port:040}\n")
+                } else {
+                    format!("sentinel known-sentinel {name} 127.0.0.1 {port} {port:040}\n")
+                }
+            };
+            ports.iter().map(line).collect::<String>() + directives
+        })
+    }
+
+    fn with_directives(
+        mut nodes: Vec<Node>,
+        servers: &Replicated,
+        name: &str,
+        directives_of: impl Fn(&Node) -> String,
+    ) -> Result<Self> {
         let primary = servers.primary.public_address();
         let (ip, port, quorum) = (primary.ip(), primary.port(), nodes.len() / 2 + 1);
-        let file =
-            format!("bind 127.0.0.1\nsentinel monitor {name} {ip} {port} {quorum}\n{directives}");
+        let common = format!("bind 127.0.0.1\nsentinel monitor {name} {ip} {port} {quorum}\n");
         for node in &mut nodes {
-            fs::write(node.dir().join(CONFIG_FILE), &file)?;
+            let file = format!("{common}{}", directives_of(node));
+            fs::write(node.dir().join(CONFIG_FILE), file)?;
             node.set_launch(&node.launch().clone().reuse(CONFIG_FILE).flag("sentinel"));
         }
         start_all(&mut nodes)?;
