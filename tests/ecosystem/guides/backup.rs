@@ -9,7 +9,9 @@ use crate::machine::Machine;
 use crate::page::{blocks, quoted};
 use crate::site::{Site, await_link};
 
-const RESTORE: &str = "backup.md#restore-everything";
+pub(crate) const RESTORE: &str = "backup.md#restore-everything";
+pub(crate) const RESTORE_SNAPSHOT: &str = "backup.md#restore-a-snapshot";
+pub(crate) const RESTORE_SHARD: &str = "backup.md#restore-a-linearizable-shard";
 const RESTORE_HOT: &str = "backup.md#restore-a-hot-backup";
 const S3: &str = "backup.md#back-up-to-s3-with-rclone";
 
@@ -26,7 +28,7 @@ fn next_second(machine: &Machine) -> Result<String> {
         .run(r#"now=$(date +%T); while [ "$(date +%T)" = $now ]; do sleep 0.05; done; echo $now"#)
 }
 
-/// The last steps of "Restore a hot backup".
+/// Gives the files of a hot backup to the server, and starts it.
 fn start_restored(machine: &Machine) -> Result<()> {
     machine.follow(&quoted(RESTORE_HOT, "chown")?)?;
     machine.run("systemctl start dovetail-server").map(drop)
@@ -59,9 +61,10 @@ pub(crate) fn nightly_snapshot(site: &Site) -> Result<()> {
     ensure!(name.lines().count() == 1, "the old backup is kept: {name}");
 
     make_a_mistake(db1)?;
-    let [detach, stop, restore, attach] = blocks(RESTORE)?;
-    let restore = restore.with("2026-12-20-0300.rdb", &name)?;
-    for step in [detach, stop, restore, attach] {
+    let [detach, stop, start, attach] = blocks(RESTORE)?;
+    let [copy] = blocks(RESTORE_SNAPSHOT)?;
+    let copy = copy.with("2026-12-20-0300.rdb", &name)?;
+    for step in [detach, stop, copy, start, attach] {
         db1.follow(&step)?;
     }
     await_link(db2)?;

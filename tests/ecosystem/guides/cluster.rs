@@ -1,4 +1,4 @@
-//! Follows the sections of `cluster.md` on upgrades and migration while a client writes, and restores a cluster.
+//! Upgrades and migrates a cluster while a client writes, and restores one.
 
 use std::ops::RangeInclusive;
 
@@ -97,7 +97,7 @@ pub(crate) fn upgrade(site: &Site) -> Result<()> {
     db1.run("install /opt/old/dovetail-server /usr/local/bin")?;
     db1.follow(&configured(create)?)?;
     keeps_its_data(site, || {
-        let [restart] = blocks("cluster.md#upgrade")?;
+        let [restart] = blocks("upgrade.md#a-cluster")?;
         db1.run("install /opt/new/dovetail-server /usr/local/bin")?;
         db1.follow(&configured(restart)?).map(drop)
     })

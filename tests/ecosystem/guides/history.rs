@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use dovetail_tests::durable::{contents, field};
 use dovetail_tests::{Client, until};
 
-use crate::backup::{configure_rclone, start_s3};
+use crate::backup::{RESTORE, RESTORE_SHARD, configure_rclone, start_s3};
 use crate::data::{ensure_data, populate, rewrite, write_documents};
 use crate::machine::Machine;
 use crate::members::{MEMBERS, PATIENT, primary};
@@ -43,6 +43,16 @@ pub(crate) fn await_history(client: &mut Client) -> Result<()> {
     })
 }
 
+/// Restarts a server with the data in its directory `restored`.
+fn restart_restored(machine: &Machine) -> Result<()> {
+    let [_, stop, start, _] = blocks(RESTORE)?;
+    let [_, _, place] = blocks(UNDO)?;
+    for step in [stop, place, start] {
+        machine.follow(&step)?;
+    }
+    Ok(())
+}
+
 pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
     let (db1, db2) = (start(site, 1, "")?, start(site, 2, "replicaof db1 6379")?);
     let old = populate(db1)?;
@@ -60,7 +70,8 @@ pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
     client.expect("SET last write", "+OK\r\n")?;
     await_history(&mut client)?;
 
-    let [list, _, swap] = blocks(UNDO)?;
+    let [detach, _, _, attach] = blocks(RESTORE)?;
+    let [list, _, _] = blocks(UNDO)?;
     let listed = db1.follow(&list)?;
     ensure!(listed.contains("FLUSHALL"), "{listed}");
 
@@ -68,9 +79,9 @@ pub(crate) fn undo_a_flush(site: &Site) -> Result<()> {
     for (time, expected) in [(too_late, flushed), (before, old)] {
         let [_, restore, _] = blocks(UNDO)?;
         db1.follow(&restore.with(EXAMPLE_TIME, &time)?)?;
-        db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF NO")?)?;
-        db1.follow(&swap)?;
-        db1.follow(&quoted(UNDO, "redis-cli -h db2 REPLICAOF db1")?)?;
+        db1.follow(&detach)?;
+        restart_restored(db1)?;
+        db1.follow(&attach)?;
         await_link(db2)?;
         ensure_data(&db1.address(6379), &expected)?;
         ensure_data(&db2.address(6379), &expected)?;
@@ -148,10 +159,9 @@ pub(crate) fn lost_machine(site: &Site) -> Result<()> {
     let ended = began.elapsed();
 
     let [download] = blocks(DOWNLOAD)?;
-    let [_, _, swap] = blocks(UNDO)?;
     configure_rclone(db2)?;
     db2.follow(&download)?;
-    db2.follow(&swap)?;
+    restart_restored(db2)?;
     let kept =
         db2.run("until redis-cli PING | grep -q PONG; do sleep 0.1; done; redis-cli GETDEL clock")?;
     let lost = ended.saturating_sub(Duration::from_millis(kept.parse()?));
@@ -179,8 +189,9 @@ pub(crate) fn shard_of_three(site: &Site) -> Result<()> {
     machines.into_iter().try_for_each(await_uploads)?;
 
     let [download] = blocks(DOWNLOAD)?;
-    let [place] = blocks("history.md#a-shard-of-three")?;
-    let [empty, _, start, wait] = blocks("members.md#restore-a-backup")?;
+    let [_, _, place] = blocks(UNDO)?;
+    let [_, empty, start, _] = blocks(RESTORE)?;
+    let [wait] = blocks(RESTORE_SHARD)?;
     new.follow(&download.with("latest", &format!("'{before}'"))?)?;
     for machine in machines {
         machine.follow(&empty)?;

@@ -70,7 +70,7 @@ macro_rules! scenarios {
 
 scenarios! {
     restore_a_nightly_snapshot: backup::nightly_snapshot,
-        ["backup.md#schedule-nightly-backups", "backup.md#restore-everything"];
+        ["backup.md#schedule-nightly-backups", "backup.md#restore-everything", "backup.md#restore-a-snapshot"];
     restore_some_keys: backup::some_keys, ["backup.md#make-a-backup", "backup.md#restore-some-keys"];
     restore_a_hot_backup: backup::hot_backup, ["backup.md#make-a-hot-backup", "backup.md#restore-a-hot-backup/2"];
     restore_from_s3: backup::through_s3,
@@ -88,22 +88,22 @@ scenarios! {
         ["history.md#bring-back-some-keys", "history.md#keys-that-have-expired-since"];
     history_outlives_its_machine: history::lost_machine,
         ["history.md#copy-the-history-off-the-machine", "history.md#restore-on-a-new-machine"];
-    history_of_a_shard: history::shard_of_three, ["history.md#a-shard-of-three"];
+    history_of_a_shard: history::shard_of_three, ["backup.md#restore-a-linearizable-shard"];
     history_of_a_cluster: cluster::restore, ["history.md#a-cluster"];
 
-    erase_deleted_values: erasure::erase, ["partial-resync.md#erase-deleted-values-from-disk"];
+    erase_deleted_values: erasure::erase, ["backup.md#erase-deleted-values-from-disk"];
 
     upgrade_a_single_server: upgrade::single_server,
         ["upgrade.md#install-the-new-version", "upgrade.md#a-single-server"];
     upgrade_a_primary_and_a_replica: upgrade::primary_and_replica, ["upgrade.md#a-primary-and-a-replica"];
     upgrade_with_sentinel: upgrade::with_sentinel, ["upgrade.md#with-sentinel"];
-    upgrade_a_cluster: cluster::upgrade, ["cluster.md#create/1", "cluster.md#upgrade"];
+    upgrade_a_cluster: cluster::upgrade, ["cluster.md#create/1", "upgrade.md#a-cluster"];
 
     start_and_replace_members: members::start_and_replace,
         ["failover.md#start-three-members", "failover.md#change-the-members"];
     convert_to_members: members::convert, ["members.md#convert-a-primary-and-its-replicas"];
-    restore_members: members::restore, ["members.md#restore-a-backup"];
-    upgrade_members: members::upgrade, ["members.md#upgrade-without-downtime"];
+    restore_members: members::restore, ["backup.md#restore-a-linearizable-shard"];
+    upgrade_members: members::upgrade, ["upgrade.md#a-shard-that-elects-its-primary"];
 
     restart_from_redis7: |site| moving::restart(site, Redis7, "no"), ["moving.md#check-first", "moving.md#restart"];
     restart_from_redis7_with_aof: |site| moving::restart(site, Redis7, "yes"),

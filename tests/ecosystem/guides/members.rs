@@ -1,9 +1,10 @@
-//! Follows `members.md` and the procedures of `failover.md`, for shards that elect their primary.
+//! Follows the procedures for shards that elect their primary.
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::field;
 use dovetail_tests::{Address, Client, until};
 
+use crate::backup::{RESTORE, RESTORE_SHARD, RESTORE_SNAPSHOT};
 use crate::data::{DOCUMENTS, Writer, dataset, ensure_data, populate, write_documents};
 use crate::machine::Machine;
 use crate::page::{Block, blocks};
@@ -68,7 +69,9 @@ pub(crate) fn restore(site: &Site) -> Result<()> {
     )?;
     write_documents(&mut old.client()?, DOCUMENTS - 50..DOCUMENTS + 50, "wrong")?;
 
-    let [empty, copy, start, wait] = blocks("members.md#restore-a-backup")?;
+    let [_, empty, start, _] = blocks(RESTORE)?;
+    let [copy] = blocks(RESTORE_SNAPSHOT)?;
+    let [wait] = blocks(RESTORE_SHARD)?;
     for machine in machines {
         machine.follow(&empty)?;
     }
@@ -96,7 +99,7 @@ pub(crate) fn upgrade(site: &Site) -> Result<()> {
     let writer = Writer::start(&machines)?;
 
     install_new(&machines)?;
-    let [restart] = blocks("members.md#upgrade-without-downtime")?;
+    let [restart] = blocks("upgrade.md#a-shard-that-elects-its-primary")?;
     machines.sort_by_key(|machine| machine.ip == old.ip);
     for machine in machines {
         machine.user.set("root");

@@ -1,5 +1,5 @@
 //! A primary loses data in a restart. Its replica sets a copy aside and follows, or gives the data back if the primary asks for
-//! that. `docs/operations/lost-data.md` and `diskless-primary.md` describe both.
+//! that. `docs/operations/lost-data.md` describes both.
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{await_field, await_no_child, field, start_in_dir, stop};
