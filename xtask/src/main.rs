@@ -51,7 +51,7 @@ enum Task {
     Audit(audit::Subject),
     /// Check that all programs and tests share one build of the libraries, and that none ships code from tests/.
     OneBuild,
-    /// Write the generated files: dovetail.conf and the references in docs/.
+    /// Write the generated files: dovetail.conf, the references in docs/ and the index of findings/.
     Docs {
         /// Only compare them with the files in the repository.
         #[arg(long)]

@@ -1,7 +1,9 @@
-//! `cargo x docs`: writes the files that are generated from the engine's tables, or compares them.
+//! `cargo x docs`: writes the files that are generated from the engine's tables and from `findings/`, or compares them.
 //!
 //! Shape: the example `render` of this package links the engine and prints one text. It is a
 //! separate program, so that `cargo x` does not have to wait until the engine is compiled.
+
+mod findings;
 
 use std::fs;
 use std::process::Command;
@@ -36,9 +38,7 @@ const PACKAGED: &[(&str, &str)] = &[
 
 /// Writes every generated file that is not up to date.
 pub(crate) fn write(workspace: &Workspace) -> Result<()> {
-    build(workspace)?;
-    for (path, name) in GENERATED {
-        let text = text(workspace, name)?;
+    for (path, text) in generate(workspace)? {
         let file = workspace.root.join(path);
         if fs::read_to_string(&file).is_ok_and(|old| old == text) {
             println!("{path} is up to date");
@@ -68,13 +68,12 @@ pub(crate) fn write_packaged(workspace: &Workspace) -> Result<()> {
 /// Compares every generated file in git with the text that would be written now, and checks that the files for
 /// packages can be generated.
 pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
-    build(workspace)?;
+    let generated = generate(workspace)?;
     let mut stale = Vec::new();
-    for (path, name) in GENERATED {
-        let text = text(workspace, name)?;
+    for (path, text) in &generated {
         match fs::read_to_string(workspace.root.join(path)) {
-            Ok(old) if old == text => {}
-            Ok(old) => stale.push(format!("{path}: {}", first_difference(&old, &text))),
+            Ok(old) if old == *text => {}
+            Ok(old) => stale.push(format!("{path}: {}", first_difference(&old, text))),
             Err(error) => stale.push(format!("{path}: {error}")),
         }
     }
@@ -90,8 +89,18 @@ pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
     if !stale.is_empty() {
         bail!("not up to date, run `cargo x docs`:\n{}", stale.join("\n"));
     }
-    println!("{} generated files are up to date", GENERATED.len());
+    println!("{} generated files are up to date", generated.len());
     Ok(())
+}
+
+/// The path of each generated file in git, and the text that it should have.
+fn generate(workspace: &Workspace) -> Result<Vec<(&'static str, String)>> {
+    build(workspace)?;
+    let mut files = vec![(findings::INDEX, findings::index(workspace)?)];
+    for (path, name) in GENERATED {
+        files.push((path, text(workspace, name)?));
+    }
+    Ok(files)
 }
 
 /// Generates the text `name` from the engine's tables.
