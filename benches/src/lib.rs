@@ -9,6 +9,7 @@ mod advise;
 mod args;
 mod benchmarks;
 mod compare;
+mod docs;
 mod escape;
 mod list;
 mod load;
@@ -83,15 +84,15 @@ fn run(task: Task) -> Result<ExitCode> {
             root,
             notes_page: true,
             ..
-        } => report::docs::write_notes_page(&root)?,
+        } => docs::write_notes_page(&root)?,
         Task::Docs {
             results,
             root,
             check,
             ..
         } => {
-            report::docs::publish(&root, &results)?;
-            report::docs::run(&root, check)?;
+            docs::publish(&root, &results)?;
+            docs::run(&root, check)?;
         }
         Task::Null { poller, port } => null::serve(&poller, port)?,
         Task::Serve {

@@ -72,7 +72,7 @@ fn describe(invocation: &Invocation) -> String {
         "{name}: {title}; rounds: {rounds}\n{text}\n\nParameters, with their defaults:"
     )];
 
-    for param in benchmark.params {
+    for param in benchmark.parameters() {
         let values = values_of(&invocation.params, param.name).join(",");
         let allowed = param.allowed_names();
         let help = if allowed.is_empty() || allowed.join(",") == values {
@@ -85,7 +85,7 @@ fn describe(invocation: &Invocation) -> String {
 
     let of_servers = texts_of(&invocation.server_parameters());
     lines.extend(of_servers.iter().map(|text| format!("  {text}")));
-    if benchmark.has_servers {
+    if benchmark.has_servers() {
         lines.push(format!("\n{}", variants::help()));
     }
 

@@ -27,6 +27,9 @@ pub(crate) const DURABLE: &str = "durable";
 /// The value of the parameter `ack` for replication through a log outside the primary.
 pub(crate) const LOG: &str = "log";
 
+/// Joins the names of a link and of a policy that waits for it.
+pub(crate) const WITH_POLICY: char = '+';
+
 /// Set once, when the program starts.
 static BACKENDS: OnceLock<Backends> = OnceLock::new();
 

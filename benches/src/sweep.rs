@@ -10,9 +10,8 @@ use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::Scope;
 use dovetail_seam::parameters::{Parameter, ParameterValues, Seam, Tunable};
 
-use crate::benchmarks::replication::ack::WITH_POLICY;
 use crate::parameters::{Parameters, Role, number, values_of};
-use crate::plugins;
+use crate::plugins::{self, WITH_POLICY};
 use crate::record::distinct;
 use crate::round::{Benchmark, Round};
 use crate::server::{Kind, System, variants};
@@ -127,20 +126,21 @@ fn selects(param: &str, value: &str, backend: &Tunable) -> bool {
 }
 
 fn declares(benchmark: &Benchmark, name: &str) -> bool {
-    benchmark.params.iter().any(|param| param.name == name)
+    benchmark.parameter(name).is_some()
 }
 
 /// Whether the benchmark compares policies, each as a system of its own. It then calls [`variants_of`].
 fn compares_policies(benchmark: &Benchmark) -> bool {
-    let mut params = benchmark.params.iter();
-    params.any(|param| param.name == "policy" && param.role == Role::List)
+    benchmark
+        .parameter("policy")
+        .is_some_and(|param| param.role == Role::List)
 }
 
 /// The backends whose parameters the benchmark can sweep.
 fn backends_of(benchmark: &Benchmark) -> Vec<Tunable> {
     let mut all = plugins::backends().tunables();
     all.retain(|backend| {
-        benchmark.has_servers
+        benchmark.has_servers()
             || (backend.seam == Seam::EvictionPolicy && compares_policies(benchmark))
     });
     all
@@ -148,7 +148,7 @@ fn backends_of(benchmark: &Benchmark) -> Vec<Tunable> {
 
 /// Whether `name` is a parameter of the benchmark itself, or a directive.
 fn is_taken(benchmark: &Benchmark, name: &str) -> bool {
-    declares(benchmark, name) || (benchmark.has_servers && variants::is_known(name))
+    declares(benchmark, name) || (benchmark.has_servers() && variants::is_known(name))
 }
 
 /// Whether the benchmark takes `name` as a parameter of a backend. Its own parameters and directives take precedence.
@@ -222,7 +222,7 @@ impl<'a> Sweep<'a> {
         let mut in_use = Vec::new();
         for server in servers.iter().filter(|server| is_dovetail(server)) {
             in_use.extend(self.selected_by(server));
-            for param in self.benchmark.params {
+            for param in self.benchmark.parameters() {
                 in_use.extend(self.chosen_by(param.name, values_of(self.params, param.name)));
             }
         }

@@ -15,8 +15,8 @@ use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 use super::common::{self, BYTES_OR_RANGE, CLIENTS, KEYS, PIPELINE, WORKLOAD};
 use crate::load::{Request, Traffic, ValueSizes};
 use crate::measure::Stats;
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::parameters::{Only, Parameter, Role, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
@@ -24,7 +24,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Microbenchmark of the engine, without sockets",
     text: "The engine runs in-process, and gets requests as it would from a poller: one pipeline per client in each \
         event loop iteration.",
-    params: &[
+    params: parameters![
         WORKLOAD
             .with_default("ping,get,set,incr,mset10,mget10,mixed80:20")
             .with_role(Role::Data),
@@ -32,26 +32,36 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         CLIENTS.with_role(Role::Data),
         BYTES_OR_RANGE,
         KEYS,
-        Parameter::integer("passes", "20", "passes per round; the fastest counts"),
+        PASSES,
     ],
-    has_servers: false,
+    uses_servers: Only::Never,
     rounds: 1,
     measure: |round| round.measure_reusing(Bench::filled, measure),
+    need: common::need_of_workloads,
+    ..Benchmark::DEFAULT
 };
+
+const PASSES: Parameter<u32> =
+    Parameter::new("passes", "20", "passes per round; the fastest counts");
+
+const FASTEST: Metric =
+    Metric::lower_is_better("time per request in the fastest pass", Unit::Nanos);
+const MEDIAN: Metric = Metric::detail("median", Unit::Nanos);
+const SPREAD: Metric = Metric::detail("range", Unit::Percent);
 
 /// The number of requests in one timed pass.
 const REQUESTS: usize = 1 << 17;
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
     let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
-    let mut chunks = vec![Vec::new(); REQUESTS / trial.scenario.usize_of("pipeline")];
+    let mut chunks = vec![Vec::new(); REQUESTS / trial.get(PIPELINE)];
     let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
     let count = batches.sum::<u64>() as f64;
-    let passes = trial.scenario.u32_of("passes");
+    let passes = trial.get(PASSES);
     let nanos = Stats::of((0..passes).map(|_| bench.timed_pass(&chunks) / count));
-    row.lower_is_better("time per request in the fastest pass, ns", nanos.low);
-    row.detail("median ns", nanos.median);
-    row.detail("range %", 100.0 * nanos.spread());
+    row.put(FASTEST, nanos.low);
+    row.put(MEDIAN, nanos.median);
+    row.put(SPREAD, 100.0 * nanos.spread());
     Ok(())
 }
 
@@ -84,7 +94,7 @@ impl Bench {
 
         let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
         let mut out = Outbox::default();
-        let connections = trial.scenario.u32_of("clients");
+        let connections = u32::try_from(trial.get(CLIENTS))?;
         engine.start(NOW, "none", &mut out);
 
         for slot in 0..connections {
@@ -110,7 +120,7 @@ impl Bench {
         };
         for (command, times) in common::workload(trial)?.preloads {
             let request = Request::parse(&command, ValueSizes::of(trial.scenario))?;
-            for number in 0..times.with_keys(trial.scenario.u32_of("keys")) {
+            for number in 0..times.with_keys(trial.get(KEYS)) {
                 let mut chunk = Vec::new();
                 request.write_numbered(number, &mut chunk);
                 bench.run_iteration(&mut [chunk]);

@@ -10,9 +10,9 @@ use super::replay::{self, Plan, Replay};
 use super::requests::{CPU, DISTRIBUTION, Filled, NULL, PRELOAD, RDB, prepare};
 use crate::load::{Arrivals, Limit, OpenOutcome, Schedule, WARM_UP, workload};
 use crate::measure::Usage;
-use crate::parameters::{Parameter, Scenario};
-use crate::record::Row;
+use crate::parameters::{Parameter, Scenario, parameters};
 use crate::record::row::SATURATED_ROUNDS;
+use crate::record::{Metric, Row, Unit};
 use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
 
@@ -23,17 +23,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         which a request is due, so there is no coordinated omission. Where a server is saturated, its queue grows \
         without end, and the latency depends on the length of the measurement. A percentile is left out unless ten \
         samples lie beyond it.",
-    params: &[
+    params: parameters![
         WORKLOAD,
         RATE,
-        Parameter::text("arrivals", "poisson", "the arrival process")
-            .one_of(|| vec!["poisson", "uniform"]),
-        Parameter::text(
-            "speed",
-            "1",
-            "for a recording: how many times faster than recorded it is replayed",
-        )
-        .within(0.001, 1e6),
+        ARRIVALS,
+        SPEED,
         CLIENTS,
         PIPELINE,
         BYTES_OR_RANGE,
@@ -46,12 +40,30 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         // The generator polls without a pause, so it cannot share a core with the server.
         CORES.one_of(|| vec!["separate", "free"]),
     ],
-    has_servers: true,
     rounds: 5,
     measure: round,
+    need: common::need_of_workloads,
+    ..Benchmark::DEFAULT
 };
 
-const RATE: Parameter = Parameter::integer(
+const ARRIVALS: Parameter<&str> = Parameter::new("arrivals", "poisson", "the arrival process")
+    .one_of(|| vec!["poisson", "uniform"]);
+const SPEED: Parameter<f64> = Parameter::new(
+    "speed",
+    "1",
+    "for a recording: how many times faster than recorded it is replayed",
+)
+.within(0.001, 1e6);
+
+const REPEATED: Metric = Metric::total("repeated", Unit::Number);
+const OFFERED: Metric = Metric::detail("offered", Unit::KiloOpsPerSecond);
+const ACHIEVED: Metric = Metric::detail("achieved", Unit::KiloOpsPerSecond);
+const MAX_LATENCY: Metric = Metric::highest("max", Unit::Millis);
+const SEND_LAG_P99: Metric = Metric::detail("send lag p99", Unit::Micros);
+const GENERATOR_BUSY: Metric = Metric::detail("generator busy", Unit::Percent);
+const UNANSWERED: Metric = Metric::total("unanswered", Unit::Number);
+
+const RATE: Parameter<Option<u32>> = Parameter::new(
     "rate",
     "",
     "offered load in requests per second; by default a ladder up to saturation",
@@ -105,7 +117,7 @@ fn round(round: &mut Round) -> Result<()> {
             row.invalidate("the load generator was saturated");
         }
         put_run(row, &run, usage);
-        row.total("repeated", (attempts > 1).then(|| f64::from(attempts - 1)));
+        row.put(REPEATED, (attempts > 1).then(|| f64::from(attempts - 1)));
         common::put_misses(row, &filled.workload, &run.outcome.counts);
         common::put_replies(row, &run.outcome.counts);
         Ok(())
@@ -115,8 +127,7 @@ fn round(round: &mut Round) -> Result<()> {
 /// The scenarios of all rounds. Those that have no rate yet get a ladder of rates.
 fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
     let scenarios = workload::fitted(round.scenarios());
-    let lacks_rate =
-        |scenario: &Scenario| scenario.given("rate").or(scenario.given("speed")).is_none();
+    let lacks_rate = |scenario: &Scenario| !scenario.has(RATE) && !scenario.has(SPEED);
     round.plan = Some(
         scenarios
             .iter()
@@ -129,7 +140,7 @@ fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
     let mut peaks = Vec::new();
     round.measure_prepared(&mut prepare, &mut |trial, filled, _| {
         if filled.is_measurable(trial) {
-            let clients = trial.scenario.usize_of("clients");
+            let clients = trial.get(CLIENTS);
             let outcome = filled.server.watched(|server| {
                 common::warm_generator(trial, server, &filled.workload, clients)?.run_until(PROBE)
             })?;
@@ -178,7 +189,7 @@ fn measure(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<(Open
     let workload = &filled.workload;
     let (run, usage) = filled.server.watched(|server| {
         if let Some(recording) = workload.recording() {
-            let speed = scenario.number_of("speed");
+            let speed = scenario.get(SPEED);
             let mut replay = Replay::prepare(recording, server, Plan::open_loop(recording, speed))?;
             let length = recording.length.div_f64(speed);
             let seconds = length.as_secs_f64();
@@ -195,15 +206,15 @@ fn measure(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<(Open
         }
 
         let schedule = Schedule {
-            rate: scenario.number_of("rate"),
-            arrivals: match scenario.text_of("arrivals") {
+            rate: f64::from(scenario.get(RATE).unwrap_or_default()),
+            arrivals: match scenario.get(ARRIVALS) {
                 "uniform" => Arrivals::Uniform,
                 _ => Arrivals::Poisson,
             },
-            length: scenario.duration_of("seconds"),
+            length: scenario.get(SECONDS),
             seed: trial.seed,
         };
-        let clients = scenario.usize_of("clients");
+        let clients = scenario.get(CLIENTS);
         let mut generator = common::generator(trial, server, workload, clients)?;
         generator.run_open(Schedule {
             length: WARM_UP,
@@ -250,21 +261,21 @@ fn is_generator_bound(trial: Trial<'_>, run: &OpenOutcome, usage: Usage) -> bool
 fn put_run(row: &mut Row, run: &OpenOutcome, usage: Usage) {
     let latencies = &run.outcome.latencies;
     for percent in supported(run, &PERCENTILES) {
-        let label = format!("p{percent} latency, us");
-        row.lower_is_better(&label, latencies.micros_at(percent));
+        let metric = Metric::lower_is_better(format!("p{percent} latency"), Unit::Micros);
+        row.put(metric.logarithmic(), latencies.micros_at(percent));
     }
-    row.lower_is_better(CPU, 1e6 * usage.cpu / run.outcome.requests as f64);
+    row.put(CPU, 1e6 * usage.cpu / run.outcome.requests as f64);
 
-    row.detail("offered k ops/s", run.offered() / 1e3);
-    row.detail("achieved k ops/s", run.achieved() / 1e3);
-    row.highest("max ms", latencies.percentiles().max / 1e3);
-    row.detail("send lag p99 us", run.lags.micros_at(99.0));
+    row.put(OFFERED, run.offered() / 1e3);
+    row.put(ACHIEVED, run.achieved() / 1e3);
+    row.put(MAX_LATENCY, latencies.percentiles().max / 1e3);
+    row.put(SEND_LAG_P99, run.lags.micros_at(99.0));
     let busy = run.busy.as_secs_f64() / run.seconds();
-    row.detail("generator busy %", 100.0 * busy);
-    row.total(SATURATED_ROUNDS, run.is_saturated().then_some(1.0));
+    row.put(GENERATOR_BUSY, 100.0 * busy);
+    row.put(SATURATED_ROUNDS, run.is_saturated().then_some(1.0));
 
     if run.unanswered > 0 {
-        row.total("unanswered", run.unanswered as f64);
+        row.put(UNANSWERED, run.unanswered as f64);
         row.note("unanswered requests count with their wait so far: latencies are lower bounds");
     }
     if let Some(fault) = fault_of_generator(run) {
@@ -317,8 +328,8 @@ mod tests {
             assert_eq!(supported, PERCENTILES[..count], "{requests}");
         }
         let row = row_of(&run(1_000, 1));
-        assert!(row.value_of("p99 latency, us").is_some());
-        assert!(row.value_of("p99.9 latency, us").is_none());
+        assert!(row.value_labeled("p99 latency, us").is_some());
+        assert!(row.value_labeled("p99.9 latency, us").is_none());
     }
 
     #[test]
@@ -333,12 +344,12 @@ mod tests {
     #[test]
     fn unanswered_requests_are_offered_and_mark_the_row() {
         let mut run = run(1_000, 1);
-        assert_eq!(row_of(&run).value_of(SATURATED_ROUNDS), None);
+        assert_eq!(row_of(&run).get(SATURATED_ROUNDS), None);
         run.unanswered = 500;
         let row = row_of(&run);
         let labels = ["offered k ops/s", "achieved k ops/s", "unanswered"];
-        let values = labels.map(|label| row.value_of(label));
+        let values = labels.map(|label| row.value_labeled(label));
         assert_eq!(values, [Some(1.5), Some(1.0), Some(500.0)]);
-        assert_eq!(row.value_of(SATURATED_ROUNDS), Some(1.0));
+        assert_eq!(row.get(SATURATED_ROUNDS), Some(1.0));
     }
 }

@@ -13,8 +13,8 @@ use super::common::{CORES, KEYS, growth_of_each};
 use crate::load::documents::{array, flat, nested, numbered};
 use crate::load::{Client, key_name, value};
 use crate::measure::Process;
-use crate::parameters::Parameter;
-use crate::record::Row;
+use crate::parameters::{Only, Parameter, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Target;
 
@@ -24,19 +24,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     text: "Each server is filled with keys of one type and size (shape). Key names have 16 bytes. Collections and JSON \
         documents get fewer keys, so that the dataset is about as large as with strings. With `tracking`, clients then read all \
         keys with CLIENT TRACKING ON, and the further growth is shown per tracked key.",
-    params: &[
-        Parameter::text("shape", "all", "the type and size of the values")
-            .one_of(|| SHAPES.iter().map(|shape| shape.0).collect()),
-        KEYS,
-        Parameter::integer(
-            "tracking",
-            "",
-            "clients that track all keys (client-side caching)",
-        )
-        .within(0.0, 1e3),
-        CORES,
-    ],
-    has_servers: true,
+    params: parameters![SHAPE, KEYS, TRACKING, CORES,],
     rounds: 1,
     measure: |round| {
         round.measure_each(|trial, row| {
@@ -45,7 +33,25 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
                 .watched(|server| keys(trial, server, row))
         })
     },
+    directives: &[("tracking-table-max-keys", Only::Without(TRACKING.name))],
+    is_random: false,
+    ..Benchmark::DEFAULT
 };
+
+const SHAPE: Parameter<&str> = Parameter::new("shape", "all", "the type and size of the values")
+    .one_of(|| SHAPES.iter().map(|shape| shape.0).collect());
+const TRACKING: Parameter<Option<u32>> = Parameter::new(
+    "tracking",
+    "",
+    "clients that track all keys (client-side caching)",
+)
+.within(0.0, 1e3);
+
+const STORED_KEYS: Metric = Metric::detail("keys", Unit::Number);
+const PEAK_PER_KEY: Metric =
+    Metric::detail("peak memory per key", Unit::Bytes).labeled("peak B/key");
+const PER_ELEMENT: Metric = Metric::detail("memory per element", Unit::Bytes).labeled("B/element");
+const CPU_PER_KEY: Metric = Metric::detail("CPU time per key", Unit::Micros).labeled("CPU us/key");
 
 /// How long the resident set must stay the same before it is read, and how long to wait for that.
 const STABLE_FOR: Duration = Duration::from_millis(500);
@@ -94,7 +100,7 @@ const SHAPES: &[Shape] = &[
 /// Fills the server with keys of the scenario's shape, and reports how much it grows per key.
 fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     let mut shapes = SHAPES.iter();
-    let shape = shapes.find(|shape| shape.0 == trial.scenario.text_of("shape"));
+    let shape = shapes.find(|shape| shape.0 == trial.get(SHAPE));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
 
     // Large keys are fewer, which limits the size of the dataset.
@@ -103,7 +109,7 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
         2..=10 => elements,
         _ => elements / 2,
     };
-    let keys = (trial.scenario.u32_of("keys") / divisor).max(1);
+    let keys = (trial.get(KEYS) / divisor).max(1);
 
     let long_value = value(100);
     let write = |key: u32, out: &mut Vec<u8>| {
@@ -130,17 +136,17 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     let ((), usage) = server.usage_during(|| client.send_each(keys, write))?;
     let per_key = Memory::read(server, &mut client)?.put_growth(empty, keys, "key", row);
     let peak = server.sum_of(Process::peak_resident_bytes)?;
-    if let count @ 1.. = trial.scenario.u32_of("tracking") {
+    if let count @ 1.. = trial.get(TRACKING).unwrap_or_default() {
         track(server, keys, count, row)?;
     }
 
-    row.detail("keys", f64::from(keys));
-    row.detail("peak B/key", growth_of_each(empty.resident, peak, keys));
-    row.detail(
-        "B/element",
+    row.put(STORED_KEYS, f64::from(keys));
+    row.put(PEAK_PER_KEY, growth_of_each(empty.resident, peak, keys));
+    row.put(
+        PER_ELEMENT,
         per_key.map(|bytes| bytes / f64::from(elements)),
     );
-    row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
+    row.put(CPU_PER_KEY, 1e6 * usage.cpu / f64::from(keys));
     let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
     if !reply.is_error() && !reply.is_null() {
         row.note(reply.text());
@@ -207,9 +213,10 @@ impl Memory {
     /// Adds the growth per key since `before` to the row. Returns that of the resident set.
     fn put_growth(self, before: Self, keys: u32, unit: &str, row: &mut Row) -> Option<f64> {
         let resident = growth_of_each(before.resident, self.resident, keys);
-        row.lower_is_better(&format!("RSS per {unit}, bytes"), resident);
+        let each = |name| Metric::lower_is_better(format!("{name} per {unit}"), Unit::Bytes);
+        row.put(each("RSS"), resident);
         let used = growth_of_each(before.used, self.used, keys);
-        row.lower_is_better(&format!("used_memory per {unit}, bytes"), used);
+        row.put(each("used_memory"), used);
         resident
     }
 }

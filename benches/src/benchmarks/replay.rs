@@ -13,12 +13,15 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 
+use super::initial_keys::SetupTimes;
 pub(crate) use crate::load::recorded::{Plan, Recording, Replay, Replayed};
 use crate::parameters::{Parameter, Role, values_of};
-use crate::record::{Row, Section};
-use crate::round::{Round, Trial};
+use crate::record::{Metric, Row, Section, Unit};
+use crate::report::screen::Screen;
+use crate::round::{Outline, Round, Trial};
+use std::time::Duration;
 
-pub(crate) const WORKLOAD: Parameter = Parameter::text(
+pub(crate) const WORKLOAD: Parameter<Option<&str>> = Parameter::new(
     "workload",
     "",
     "a file from `dovetail-bench record` or from MONITOR, replayed instead of the built-in load",
@@ -27,7 +30,7 @@ pub(crate) const WORKLOAD: Parameter = Parameter::text(
 .private("FILE");
 
 /// Whole seconds contain whole cycles of the server's periodic work, such as the fsync of `everysec`.
-pub(crate) const SAMPLE: Parameter = Parameter::text(
+pub(crate) const SAMPLE: Parameter<Duration> = Parameter::new(
     "sample",
     "1",
     "the seconds of traffic that each backend gets in a round, at their own pace",
@@ -35,9 +38,14 @@ pub(crate) const SAMPLE: Parameter = Parameter::text(
 .within(0.001, 1e5);
 
 /// The rates of the recorded application. [`judge`] adds them to the row.
-pub(crate) const RECORDED_READS: &str = "recorded reads per second";
-pub(crate) const RECORDED_WRITES: &str = "recorded writes per second";
-pub(crate) const RECORDED_REQUESTS: &str = "recorded requests per second";
+pub(crate) const RECORDED_READS: Metric =
+    Metric::detail("recorded reads per second", Unit::PerSecond);
+pub(crate) const RECORDED_WRITES: Metric =
+    Metric::detail("recorded writes per second", Unit::PerSecond);
+pub(crate) const RECORDED_REQUESTS: Metric =
+    Metric::detail("recorded requests per second", Unit::PerSecond);
+const ERRORS: Metric = Metric::total("errors", Unit::Number);
+const REPLAYED_REQUESTS: Metric = Metric::detail("replayed", Unit::Number);
 
 /// The beginning of the note that says what was replayed.
 const REPLAYED: &str = "Replayed ";
@@ -55,7 +63,7 @@ pub(crate) fn recording(round: &mut Round) -> Result<Option<Arc<Recording>>> {
 
 /// The part of the recording that the parameter `sample` asks for.
 pub(crate) fn sample(trial: Trial<'_>, recording: &Recording) -> Plan {
-    Plan::sample(recording, trial.scenario.duration_of(SAMPLE.name))
+    Plan::sample(recording, trial.get(SAMPLE))
 }
 
 /// Fails if the recording has no writes, without which the backends of `subject` do not differ.
@@ -70,9 +78,9 @@ pub(crate) fn ensure_writes(recording: &Recording, subject: &str) -> Result<()> 
 /// Notes in the row what was replayed, and invalidates it with the reason if the replay was not faithful. The server must still run.
 pub(crate) fn judge(replay: &Replay, replayed: &Replayed, row: &mut Row) -> Result<()> {
     let recording = replay.recording();
-    row.detail(RECORDED_READS, recording.reads_per_second());
-    row.detail(RECORDED_WRITES, recording.writes_per_second());
-    row.detail(RECORDED_REQUESTS, recording.requests_per_second());
+    row.put(RECORDED_READS, recording.reads_per_second());
+    row.put(RECORDED_WRITES, recording.writes_per_second());
+    row.put(RECORDED_REQUESTS, recording.requests_per_second());
     row.note(format!("{REPLAYED}{}", replay.description()));
     if !recording.skipped.is_empty() {
         let names = recording
@@ -86,10 +94,7 @@ pub(crate) fn judge(replay: &Replay, replayed: &Replayed, row: &mut Row) -> Resu
     }
 
     let counts = &replayed.outcome.counts;
-    row.total(
-        "errors",
-        (counts.errors > 0).then_some(counts.errors as f64),
-    );
+    row.put(ERRORS, (counts.errors > 0).then_some(counts.errors as f64));
     if let Some(reason) = replay.flaw(replayed)? {
         row.invalidate(format!("the replay is not faithful: {reason}"));
     }
@@ -104,7 +109,7 @@ pub(super) fn judge_and_take_error(
     row: &mut Row,
 ) -> Result<()> {
     judge(replay, replayed, row)?;
-    row.detail("replayed", replayed.outcome.requests as f64);
+    row.put(REPLAYED_REQUESTS, replayed.outcome.requests as f64);
     if let Some(first) = replayed.outcome.counts.first_error.take() {
         row.note(format!("the first error reply: {first}"));
     }
@@ -116,4 +121,31 @@ pub(crate) fn caption(section: &Section) -> Option<&str> {
     let mut notes = section.rows.iter().flat_map(|row| &row.notes);
     let found = notes.find(|note| note.starts_with(REPLAYED));
     found.map(String::as_str)
+}
+
+/// How long the keys of the run's recording take to prepare, which this does to find out. `None` without a recording.
+pub(super) fn setup_times(run: Outline<'_>) -> Option<SetupTimes> {
+    let path = WORKLOAD.first_in(run.params)?;
+    let measured = || {
+        let recording = Recording::shared(path).ok()?;
+        SetupTimes::measure(
+            run.systems.first()?,
+            run.testbed,
+            &recording,
+            SAMPLE.first_in(run.params),
+        )
+        .ok()
+    };
+    // The first round reports an error.
+    Some(measured().unwrap_or_default())
+}
+
+/// Adds a warning to the advice of `screen` if the recorded server may be Redis.
+pub(super) fn warn_about_redis(section: &Section, mut screen: Screen) -> Screen {
+    // Only Dovetail has this directive.
+    let may_be_redis = !section.recorded_directives.contains_key("poller");
+    if may_be_redis && section.rows.iter().any(|row| row.scenario.has(WORKLOAD)) {
+        screen.advice.warn_about_redis();
+    }
+    screen
 }

@@ -20,8 +20,8 @@ use crate::load::{
     workload,
 };
 use crate::measure::{COUNTER, Usage};
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::parameters::{Millis, Parameter, Role, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, Server, Target};
 
@@ -30,16 +30,11 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Throughput and CPU time per request",
     text: "Closed loop over TCP: each connection sends its next pipeline when the previous one is answered. All keys \
         are preloaded.",
-    params: &[
+    params: parameters![
         WORKLOAD,
         CLIENTS,
-        Parameter::integer(
-            "idle",
-            "",
-            "further connections, which are open and send nothing",
-        )
-        .within(0.0, 1e5),
-        Parameter::text("rtt", "", "round-trip time that a proxy adds, in ms").within(0.0, 1e3),
+        IDLE,
+        RTT,
         PIPELINE,
         BYTES_OR_RANGE,
         KEYS,
@@ -47,39 +42,54 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         PRELOAD,
         RDB,
         SECONDS.with_default("0.5"),
-        Parameter::integer("requests", "", "number of requests per measurement")
-            .instead_of("seconds"),
+        REQUEST_COUNT,
         ACK,
         NULL,
         SYSCALLS,
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: round,
+    directives: &[ack::MODE, ack::COPIES],
+    need: common::need_of_workloads,
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const CPU: &str = "server CPU time per request, us";
-pub(crate) const THROUGHPUT: &str = "throughput, k ops/s";
+pub(crate) const IDLE: Parameter<Option<u32>> = Parameter::new(
+    "idle",
+    "",
+    "further connections, which are open and send nothing",
+)
+.within(0.0, 1e5);
+pub(crate) const RTT: Parameter<Option<Millis>> =
+    Parameter::new("rtt", "", "round-trip time that a proxy adds, in ms").within(0.0, 1e3);
+const REQUEST_COUNT: Parameter<Option<u32>> =
+    Parameter::new("requests", "", "number of requests per measurement").instead_of(SECONDS);
+
+pub(crate) const CPU: Metric = Metric::lower_is_better("server CPU time per request", Unit::Micros);
+pub(crate) const THROUGHPUT: Metric =
+    Metric::higher_is_better("throughput", Unit::KiloOpsPerSecond);
+const CPU_VS_NULL: Metric = Metric::detail("CPU vs null", Unit::Number);
+const SYSCALLS_PER_REQUEST: Metric = Metric::detail("syscalls/op", Unit::Number);
 /// The minimum number of batches in a run that counts system calls: in total, and per connection.
 const COUNTED_BATCHES: usize = 20_000;
 const COUNTED_BATCHES_EACH: usize = 20;
 
-pub(super) const DISTRIBUTION: Parameter = Parameter::text(
+pub(super) const DISTRIBUTION: Parameter<&str> = Parameter::new(
     "distribution",
     "uniform",
     "key distribution: uniform, zipf, or zipf:THETA",
 );
-pub(super) const PRELOAD: Parameter = Parameter::text(
+pub(super) const PRELOAD: Parameter<Option<&str>> = Parameter::new(
     "preload",
     "",
     "commands of the load phase, sent once per key; separated by ' ; '",
 )
 .with_role(Role::Setting);
-pub(super) const RDB: Parameter =
-    Parameter::text("rdb", "", "an RDB file that each server loads at its start")
+pub(super) const RDB: Parameter<Option<&str>> =
+    Parameter::new("rdb", "", "an RDB file that each server loads at its start")
         .with_role(Role::Data);
-pub(super) const NULL: Parameter = Parameter::old_switch(
+pub(super) const NULL: Parameter<bool> = Parameter::switch(
     "null",
     "also measure the null responder, a server that stores nothing",
 );
@@ -102,7 +112,7 @@ fn round(round: &mut Round) -> Result<()> {
         let server = &mut filled.server;
         server.watched(|server| measure(trial, server, &filled.workload, row))
     })?;
-    round.derive_detail("CPU vs null", against_null);
+    round.derive(CPU_VS_NULL, against_null);
     Ok(())
 }
 
@@ -127,7 +137,7 @@ pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Fille
 
 /// Starts a server: empty, with the file of the parameter `rdb`, or with replicas for the parameter `ack`.
 fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
-    let rdb = trial.scenario.given("rdb");
+    let rdb = trial.get(RDB);
     if ack::of(trial.system).is_some() && !trial.system.kind.is_null() {
         ensure!(rdb.is_none(), "give either 'ack' or 'rdb'");
         let (primary, others) = Deployment::start(trial, REPLICAS, None, None)?.into_servers();
@@ -152,21 +162,20 @@ impl Filled {
             return self.server.client()?.repeat_command(1, SET, mean);
         }
 
-        let command = scenario.text_of("workload").split_whitespace();
+        let command = scenario.get(WORKLOAD).split_whitespace();
         self.server.endpoint.configured.note(command);
 
         let mut times = Times::Keys;
         match self.workload.traffic {
             Traffic::Mix => {}
             Traffic::Ycsb(_) => {
-                let load =
-                    |server: &Target| Ycsb::load(&mut server.client()?, scenario.u32_of("keys"));
+                let load = |server: &Target| Ycsb::load(&mut server.client()?, scenario.get(KEYS));
                 self.server.watched(load)?;
             }
             Traffic::Recorded(_) => times = Times::Fixed(1),
         }
 
-        let user_preloads = scenario.text_of("preload").split_terminator(" ; ");
+        let user_preloads = scenario.text(PRELOAD).split_terminator(" ; ");
         let mut preloads = self.workload.preloads.clone();
         preloads.extend(user_preloads.map(|command| (command.to_owned(), times)));
         for preload in preloads {
@@ -188,9 +197,9 @@ impl Filled {
 /// Runs the workload in a closed loop, and adds throughput and CPU time to the row.
 fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let clients = trial.scenario.usize_of("clients");
-    let limit = match scenario.u32_of("requests") {
-        0 => Limit::Time(scenario.duration_of("seconds")),
+    let clients = trial.get(CLIENTS);
+    let limit = match scenario.get(REQUEST_COUNT).unwrap_or_default() {
+        0 => Limit::Time(scenario.get(SECONDS)),
         requests => Limit::Requests(requests.into()),
     };
     let is_plain_mix = matches!(workload.traffic, Traffic::Mix) && !workload.has_subscribers;
@@ -200,13 +209,14 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
     );
 
     let nodes = server.endpoint.each_node();
-    let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
+    let idle = nodes.map(|node| idle_connections(&node, scenario.get(IDLE).unwrap_or_default()));
     let _idle = idle.collect::<Result<Vec<_>>>()?;
-    // `rtt` is in milliseconds, and each direction gets half of it.
-    let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
+    // Each direction gets half of `rtt`.
+    let (endpoint, _proxies) =
+        delayed(&server.endpoint, scenario.get(RTT).unwrap_or_default() / 2)?;
 
     if let Some(recording) = workload.recording() {
-        let plan = Plan::full_speed(recording, scenario.usize_of("pipeline"));
+        let plan = Plan::full_speed(recording, scenario.get(PIPELINE));
         let mut replay = Replay::prepare(recording, endpoint, plan)?;
         let (mut replayed, usage) = server.usage_during(|| replay.run())?;
         replay::judge_and_take_error(&replay, &mut replayed, row)?;
@@ -223,19 +233,16 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
 
     // System calls are counted in a separate run, because counting slows the server down.
     if trial.is_first
-        && scenario.text_of("syscalls") == "yes"
+        && scenario.get(SYSCALLS)
         && let Some(counter) = *COUNTER
         && let Some(process) = server.process()
     {
         let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * clients);
-        let run = || {
-            generator.run_until(Limit::Requests(
-                (batches * scenario.usize_of("pipeline")) as u64,
-            ))
-        };
+        let run =
+            || generator.run_until(Limit::Requests((batches * scenario.get(PIPELINE)) as u64));
         let (outcome, calls) =
             counter.calls_during(process, &[], trial.testbed.scratch()?.path(), run)?;
-        row.detail("syscalls/op", calls as f64 / outcome.requests as f64);
+        row.put(SYSCALLS_PER_REQUEST, calls as f64 / outcome.requests as f64);
     }
     Ok(())
 }
@@ -294,8 +301,8 @@ fn put_metrics(
 ) {
     let cpu_us = common::put_outcome(trial, row, outcome, usage);
     common::put_misses(row, workload, &outcome.counts);
-    row.lower_is_better(CPU, cpu_us);
-    row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
+    row.put(CPU, cpu_us);
+    row.put(THROUGHPUT, outcome.per_second() / 1e3);
 }
 
 /// A row's CPU time relative to the null responder with the same poller. Servers other than Dovetail are compared
@@ -306,7 +313,7 @@ fn against_null(row: &Row, all: &[Row]) -> Option<f64> {
         (Kind::Null(_), Kind::Peer) => true,
         _ => false,
     };
-    Some(row.value_of(CPU)? / common::values_beside(row, all, CPU, is_its_null).reduce(f64::min)?)
+    Some(row.get(CPU)? / common::values_beside(row, all, CPU, is_its_null).reduce(f64::min)?)
 }
 
 #[cfg(test)]

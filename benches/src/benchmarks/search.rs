@@ -15,8 +15,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
 use crate::load::{Client, Worker};
 use crate::measure::{Latencies, Percentiles};
-use crate::parameters::{Parameter, Role, rounded_down};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, parameters, rounded_down};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
@@ -24,29 +24,44 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "search",
     title: "Search over hashes: indexing and queries",
     text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 terms. A query returns ten hashes.",
-    params: &[
-        Parameter::text(
-            "phase",
-            "all",
-            "index build, full scan, a query, or a write",
-        )
-        .one_of(|| {
-            let queries = QUERIES.iter().map(|query| query.0);
-            let reads = ["create", "scan"].into_iter().chain(queries);
-            reads.chain(["add", "replace"]).collect()
-        }),
+    params: parameters![
+        PHASE,
         KEYS.with_default("100k").within(10_000.0, 1e8),
-        SECONDS.with_default("0.5").with_role(Role::Setting),
+        SECONDS
+            .unless(PHASE, &["create", "scan", "add", "replace"])
+            .with_default("0.5")
+            .with_role(Role::Setting),
         CORES,
     ],
-    has_servers: true,
     rounds: 3,
     measure: |round| {
         round.measure_reusing(index, |trial, (server, built), row| {
             server.watched(|server| measure(trial, server, built, row))
         })
     },
+    ..Benchmark::DEFAULT
 };
+
+const PHASE: Parameter<&str> = Parameter::new(
+    "phase",
+    "all",
+    "index build, full scan, a query, or a write",
+)
+.one_of(|| {
+    let queries = QUERIES.iter().map(|query| query.0);
+    let reads = ["create", "scan"].into_iter().chain(queries);
+    reads.chain(["add", "replace"]).collect()
+});
+
+const PING_MAX: Metric = Metric::lower_is_better("max latency of a concurrent PING", Unit::Micros);
+const PING_P99: Metric = Metric::detail("PING p99", Unit::Micros);
+const INDEX_MEMORY: Metric = Metric::lower_is_better("index memory per document", Unit::Bytes);
+const HASH: Metric = Metric::detail("hash", Unit::Bytes);
+const CPU_PER_DOCUMENT: Metric =
+    Metric::detail("CPU time per document", Unit::Micros).labeled("CPU us/document");
+const WRITE_CPU: Metric = Metric::lower_is_better("CPU time per HSET", Unit::Micros);
+const HITS: Metric = Metric::detail("hits", Unit::Number);
+const QUERY_CPU: Metric = Metric::lower_is_better("CPU time per query", Unit::Micros);
 
 const CREATE: &str = "FT.CREATE,index,SCHEMA,tag,TAG,number,NUMERIC,SORTABLE,text,TEXT";
 const GROUP: &str = "FT.AGGREGATE,index,*,GROUPBY,1,@tag,REDUCE,COUNT,0,LIMIT,0,10";
@@ -149,7 +164,7 @@ fn info(client: &mut Client, name: &str) -> Result<i64> {
 /// Starts a server, writes the documents, and then builds the index.
 fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
     let mut server = trial.start_server(&[])?;
-    let keys = trial.scenario.u32_of("keys");
+    let keys = trial.get(KEYS);
     let built = server.watched(|server| {
         let mut client = server.client()?;
         let empty = client.used_memory()?;
@@ -182,20 +197,20 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
 }
 
 fn put_latency(row: &mut Row, samples: Percentiles) {
-    row.lower_is_better("max latency of a concurrent PING, us", samples.max);
-    row.detail("PING p99 us", samples.p99);
+    row.put(PING_MAX, samples.max);
+    row.put(PING_P99, samples.p99);
 }
 
 /// Measures the scenario's phase: building the index, scans, writes, or one kind of query.
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
     let process = server.process;
     let mut client = server.client()?;
-    match trial.scenario.text_of("phase") {
+    match trial.get(PHASE) {
         "create" => {
             put_latency(row, built.samples);
-            row.lower_is_better("index memory per document, bytes", built.bytes);
-            row.detail("hash bytes", built.hash_bytes);
-            row.detail("CPU us/document", built.cpu_us);
+            row.put(INDEX_MEMORY, built.bytes);
+            row.put(HASH, built.hash_bytes);
+            row.put(CPU_PER_DOCUMENT, built.cpu_us);
         }
         "scan" => {
             let mut scans = SCANS.repeat(3).into_iter();
@@ -203,19 +218,19 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
             put_latency(row, ping_latency_during(server, scan)?);
         }
         phase @ ("add" | "replace") => {
-            let keys = trial.scenario.u32_of("keys");
+            let keys = trial.get(KEYS);
             let first = if phase == "add" { keys } else { 0 };
             let writes = || write(&mut client, first, WRITES, !trial.seed);
             let cpu_us = 1e6 * process.usage_during(writes)?.1.cpu;
-            row.lower_is_better("CPU time per HSET, us", cpu_us / f64::from(WRITES));
+            row.put(WRITE_CPU, cpu_us / f64::from(WRITES));
         }
         _ => {
-            let query = chosen(trial, "phase", QUERIES)?;
+            let query = chosen(trial, PHASE, QUERIES)?;
             if let [Value::Integer(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
-                row.detail("hits", *hits as f64);
+                row.put(HITS, *hits as f64);
             }
 
-            let end = Instant::now() + trial.scenario.duration_of("seconds");
+            let end = Instant::now() + trial.get(SECONDS);
             let mut sent = 0;
             let ((), usage) = process.usage_during(|| {
                 while sent == 0 || Instant::now() < end {
@@ -226,7 +241,7 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
                 }
                 Ok(())
             })?;
-            row.lower_is_better("CPU time per query, us", 1e6 * usage.cpu / f64::from(sent));
+            row.put(QUERY_CPU, 1e6 * usage.cpu / f64::from(sent));
         }
     }
     Ok(())

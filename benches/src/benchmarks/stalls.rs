@@ -16,8 +16,8 @@ use super::common::{BYTES, CORES, KEYS, chosen};
 use crate::load::documents::{array, nested, numbered};
 use crate::load::{Client, Fields, ReplyCounts, Request, SET};
 use crate::measure::{Latencies, ThreadClock, ThreadTimes};
-use crate::parameters::{Parameter, Scenario};
-use crate::record::{MetricKind, Row};
+use crate::parameters::{Parameter, Scenario, parameters};
+use crate::record::{Metric, MetricKind, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::{Server, await_idle, saves_in, succeeds};
 
@@ -26,18 +26,39 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Longest stalls: rehashing, snapshots, large JSON documents",
     text: "One client writes in batches, and another sends a GET with each batch. A stall is the CPU time of the \
         server's main thread until both have their replies.",
-    params: &[
-        Parameter::text("during", "insert,snapshot", "what the server does")
-            .one_of(|| WORK.iter().map(|row| row.0).collect()),
+    params: parameters![
+        DURING,
         KEYS,
         BYTES,
-        Parameter::integer("batch", "16", "writes between two measured GETs").within(1.0, 1e3),
+        BATCH,
         CORES.with_default("shared").one_of(|| vec!["shared"]),
     ],
-    has_servers: true,
     rounds: 5,
     measure: |round| round.measure_on_new_servers(measure),
+    ..Benchmark::DEFAULT
 };
+
+const DURING: Parameter<&str> = Parameter::new("during", "insert,snapshot", "what the server does")
+    .one_of(|| WORK.iter().map(|row| row.0).collect());
+const BATCH: Parameter<u32> =
+    Parameter::new("batch", "16", "writes between two measured GETs").within(1.0, 1e3);
+
+const STALL_AT_START: Metric = Metric::lower_is_better(
+    "max stall at the start of a snapshot in server CPU time",
+    Unit::Micros,
+);
+const STALL_AFTERWARDS: Metric = Metric::lower_is_better(
+    "max stall in the rest of a snapshot in server CPU time",
+    Unit::Micros,
+);
+const MAX_STALL: Metric = Metric::lower_is_better("max stall in server CPU time", Unit::Micros);
+const P999_STALL: Metric = Metric::lower_is_better("p99.9 stall in server CPU time", Unit::Micros);
+const CPU_P99: Metric = Metric::detail("CPU p99", Unit::Micros);
+const CPU_P50: Metric = Metric::detail("CPU p50", Unit::Micros);
+const MAX_WITH_BLOCKING: Metric = Metric::detail("max with blocking", Unit::Micros);
+const MAX_LATENCY: Metric = Metric::detail("max latency", Unit::Micros);
+const STEP_COUNT: Metric = Metric::detail("steps", Unit::Number);
+const KEYS_AT_MAX: Metric = Metric::detail("keys at the max", Unit::Number);
 
 /// Prepares a server, and takes the steps of one value of `during`.
 type Work = fn(&Scenario, &mut Stalls, &mut Row) -> Result<()>;
@@ -79,7 +100,7 @@ const NO_PRIORITY: &str =
 
 /// Runs the work that `during` names on a thread with real-time priority, and reports the stalls.
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let work = chosen(trial, "during", WORK)?;
+    let work = chosen(trial, DURING, WORK)?;
     let scenario = trial.scenario;
     let mut stalls = Stalls::connect(server, trial.seed)?;
 
@@ -95,19 +116,19 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     stalls.counts.ensure_found()?;
 
     let cpu = stalls.cpu.percentiles();
-    row.lower_is_better("max stall in server CPU time, us", cpu.max);
-    row.lower_is_better("p99.9 stall in server CPU time, us", cpu.p999);
+    row.put(MAX_STALL, cpu.max);
+    row.put(P999_STALL, cpu.p999);
     if row.notes.iter().any(|note| note == NO_PRIORITY) {
         for metric in &mut row.metrics {
             metric.kind = MetricKind::Median;
         }
     }
 
-    row.detail("CPU p99 us", cpu.p99);
-    row.detail("CPU p50 us", cpu.p50);
-    row.detail("max with blocking us", micros(stalls.longest_with_blocking));
-    row.detail("max latency us", micros(stalls.longest_latency));
-    row.detail("steps", stalls.steps as f64);
+    row.put(CPU_P99, cpu.p99);
+    row.put(CPU_P50, cpu.p50);
+    row.put(MAX_WITH_BLOCKING, micros(stalls.longest_with_blocking));
+    row.put(MAX_LATENCY, micros(stalls.longest_latency));
+    row.put(STEP_COUNT, stalls.steps as f64);
     Ok(())
 }
 
@@ -121,9 +142,9 @@ fn take_real_time_priority() -> bool {
 
 /// Inserts all keys.
 fn insert(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<()> {
-    let keys = scenario.u32_of("keys");
-    let set = Request::parse(SET, scenario.usize_of("bytes"))?;
-    let batch = scenario.u32_of("batch");
+    let keys = scenario.get(KEYS);
+    let set = Request::parse(SET, scenario.get(BYTES))?;
+    let batch = scenario.get(BATCH);
     stalls.begin()?;
     // The longest stall, and the number of keys after it.
     let mut longest = (Duration::ZERO, 0);
@@ -132,15 +153,15 @@ fn insert(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<()>
         let stall = stalls.write(count, |n, _, out| set.write_numbered(first + n, out))?;
         longest = longest.max((stall, first + count));
     }
-    row.detail("keys at the max", f64::from(longest.1));
+    row.put(KEYS_AT_MAX, f64::from(longest.1));
     stalls.writer.ensure_keys(keys)
 }
 
 /// Overwrites random keys from BGSAVE until the snapshot is complete.
 fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<()> {
-    let keys = scenario.u32_of("keys");
-    let bytes = scenario.usize_of("bytes");
-    let batch = scenario.u32_of("batch");
+    let keys = scenario.get(KEYS);
+    let bytes = scenario.get(BYTES);
+    let batch = scenario.get(BATCH);
     let set = Request::parse(SET, bytes)?;
     stalls.writer.repeat_command(keys, SET, bytes)?;
     let saves = saves_in(&await_idle(&mut stalls.writer)?);
@@ -181,23 +202,22 @@ fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<(
 
     // This fails if the snapshot has failed.
     await_idle(&mut stalls.writer)?;
-    let label = |when| format!("max stall {when} of a snapshot in server CPU time, us");
-    row.lower_is_better(&label("at the start"), micros(at_start));
-    row.lower_is_better(&label("in the rest"), afterwards.map(micros));
+    row.put(STALL_AT_START, micros(at_start));
+    row.put(STALL_AFTERWARDS, afterwards.map(micros));
     Ok(())
 }
 
 /// Overwrites random fields of one hash with `keys` fields. With tiering and little memory, most of them are cold.
 fn hash(scenario: &Scenario, stalls: &mut Stalls) -> Result<()> {
     const HSET: &str = "HSET large field:__key__ __data__";
-    let fields = scenario.u32_of("keys");
-    let bytes = scenario.usize_of("bytes");
+    let fields = scenario.get(KEYS);
+    let bytes = scenario.get(BYTES);
     stalls.writer.repeat_command(fields, HSET, bytes)?;
     // A server may skip the write of an equal value.
     let set = Request::parse(HSET, bytes + 1)?;
     stalls.begin()?;
     for _ in 0..UPDATES {
-        stalls.write(scenario.u32_of("batch"), |_, rng, out| {
+        stalls.write(scenario.get(BATCH), |_, rng, out| {
             set.write_numbered(rng.random_range(0..fields), out);
         })?;
     }
@@ -207,7 +227,7 @@ fn hash(scenario: &Scenario, stalls: &mut Stalls) -> Result<()> {
 /// Sets numbers at random paths of one document, which is as large as `keys` values of `bytes` bytes.
 fn json(scenario: &Scenario, stalls: &mut Stalls, layout: Layout) -> Result<()> {
     let (element_bytes, document, path) = layout;
-    let bytes = scenario.usize_of("keys") * scenario.usize_of("bytes");
+    let bytes = scenario.get(KEYS) as usize * scenario.get(BYTES);
     ensure!(
         bytes <= 500_000_000,
         "a document of keys x bytes = {bytes} bytes is above the limit of 500 MB"
@@ -222,7 +242,7 @@ fn json(scenario: &Scenario, stalls: &mut Stalls, layout: Layout) -> Result<()> 
 
     stalls.begin()?;
     for _ in 0..UPDATES {
-        stalls.write(scenario.u32_of("batch"), |_, rng, out| {
+        stalls.write(scenario.get(BATCH), |_, rng, out| {
             // The numbers have 1 to 19 digits, so that most updates change the size of the document.
             let value = (rng.random::<u64>() >> rng.random_range(1..64)).to_string();
             let path = path(rng.random_range(0..elements));

@@ -13,8 +13,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
 use super::common::{CORES, chosen, growth_of_each};
-use crate::parameters::Parameter;
-use crate::record::Row;
+use crate::parameters::{Parameter, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Server, tls};
 
@@ -23,18 +23,28 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "TLS: handshakes and memory per connection",
     text: "TLS 1.3 with the same certificate and cipher suite for all servers. A resumed handshake uses a session \
         ticket.",
-    params: &[
-        Parameter::text("test", "all", "tests to run")
-            .one_of(|| TESTS.map(|(name, _)| name).into()),
-        Parameter::integer("handshakes", "2k", "handshakes of a test"),
-        Parameter::integer("idle", "500", "idle connections whose memory is measured")
-            .within(1.0, 1e4),
+    params: parameters![
+        TEST,
+        HANDSHAKES.unless(TEST, &["idle"]),
+        IDLE.only_with(TEST, &["idle"]),
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: round,
+    is_random: false,
+    ..Benchmark::DEFAULT
 };
+
+const TEST: Parameter<&str> =
+    Parameter::new("test", "all", "tests to run").one_of(|| TESTS.map(|(name, _)| name).into());
+const HANDSHAKES: Parameter<u32> = Parameter::new("handshakes", "2k", "handshakes of a test");
+const IDLE: Parameter<u32> =
+    Parameter::new("idle", "500", "idle connections whose memory is measured").within(1.0, 1e4);
+
+const RSS_PER_CONNECTION: Metric =
+    Metric::lower_is_better("RSS per idle TLS connection", Unit::Bytes);
+const CPU: Metric =
+    Metric::lower_is_better("server CPU time per TLS handshake and PING", Unit::Micros);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Handshake {
@@ -95,20 +105,20 @@ fn measure(
 ) -> Result<()> {
     let scenario = trial.scenario;
     let process = server.process;
-    match *chosen(trial, "test", &TESTS)? {
+    match *chosen(trial, TEST, &TESTS)? {
         Test::Idle => {
             let before = process.resident_bytes()?;
-            let count = scenario.u32_of("idle");
+            let count = scenario.get(IDLE);
             let client = client_config(certificates, Handshake::Full, KeyExchange::X25519)?;
             let connections = (0..count).map(|_| ping(port, &client));
             let connections = connections.collect::<Result<Vec<_>>>()?;
             let each = growth_of_each(before, process.resident_bytes()?, count);
-            row.lower_is_better("RSS per idle TLS connection, bytes", each);
+            row.put(RSS_PER_CONNECTION, each);
             drop(connections);
         }
         Test::Handshakes(handshake, key_exchange) => {
             let client = client_config(certificates, handshake, key_exchange)?;
-            let count = scenario.u32_of("handshakes");
+            let count = scenario.get(HANDSHAKES);
             // The first handshake is not measured. It gives the client a session to resume.
             ping(port, &client)?;
 
@@ -120,10 +130,7 @@ fn measure(
                 Ok(())
             };
             let ((), usage) = process.usage_during(|| (0..count).try_for_each(connect))?;
-            row.lower_is_better(
-                "server CPU time per TLS handshake and PING, us",
-                1e6 * usage.cpu / f64::from(count),
-            );
+            row.put(CPU, 1e6 * usage.cpu / f64::from(count));
         }
     }
     Ok(())

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use super::common::CORES;
 use crate::load::{Client, Request, SET};
 use crate::measure::Process;
-use crate::parameters::{Parameter, Role, Scenario};
-use crate::record::{Plot, Row};
+use crate::parameters::{Only, Parameter, Role, Scenario, parameters};
+use crate::record::{Metric, Plot, Row, Unit};
 use crate::round::Benchmark;
 use crate::server::Target;
 
@@ -18,28 +18,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Keys that a full cache holds over time",
     text: "New keys are written to a cache until it is full, and then until they have replaced its contents several \
         times. The number of keys is read throughout. Every server may use the same memory beyond what it takes when empty.",
-    params: &[
-        Parameter::integer("bytes", "1,200", "value size in bytes")
-            .within(0.0, 1e6)
-            .with_role(Role::Data),
-        Parameter::integer(
-            "ttl",
-            "0,86400",
-            "the TTL of the keys in seconds, or 0 for none",
-        )
-        .within(0.0, 1e9),
-        Parameter::text("policy", "allkeys-lru", "the value of maxmemory-policy"),
-        Parameter::integer("memory", "5M", "the memory for keys, in bytes").within(1e5, 1e11),
-        Parameter::integer(
-            "turnovers",
-            "10",
-            "how often the cache's contents are replaced",
-        )
-        .within(1.0, 1e3)
-        .with_role(Role::Setting),
-        CORES,
-    ],
-    has_servers: true,
+    params: parameters![BYTES, TTL, POLICY, MEMORY, TURNOVERS, CORES,],
     rounds: 1,
     measure: |round| {
         round.measure_each(|trial, row| {
@@ -47,7 +26,41 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             target.watched(|server| measure(trial.scenario, server, row))
         })
     },
+    directives: &[
+        ("maxmemory-policy", Only::Never),
+        ("maxmemory", Only::Never),
+    ],
+    is_random: false,
+    ..Benchmark::DEFAULT
 };
+
+const BYTES: Parameter<usize> = Parameter::new("bytes", "1,200", "value size in bytes")
+    .within(0.0, 1e6)
+    .with_role(Role::Data);
+const TTL: Parameter<u32> = Parameter::new(
+    "ttl",
+    "0,86400",
+    "the TTL of the keys in seconds, or 0 for none",
+)
+.within(0.0, 1e9);
+const POLICY: Parameter<&str> =
+    Parameter::new("policy", "allkeys-lru", "the value of maxmemory-policy");
+const MEMORY: Parameter<u64> =
+    Parameter::new("memory", "5M", "the memory for keys, in bytes").within(1e5, 1e11);
+const TURNOVERS: Parameter<u32> = Parameter::new(
+    "turnovers",
+    "10",
+    "how often the cache's contents are replaced",
+)
+.within(1.0, 1e3)
+.with_role(Role::Setting);
+
+const FEWEST_KEYS: Metric = Metric::higher_is_better("fewest keys", Unit::Number);
+const FEWEST_AT_END: Metric =
+    Metric::higher_is_better("fewest keys in the last turnover", Unit::Number);
+const KEYS_WHEN_FULL: Metric = Metric::detail("keys when first full", Unit::Number);
+const CPU: Metric = Metric::detail("CPU time per SET", Unit::Micros).labeled("CPU us/SET");
+const RSS: Metric = Metric::detail("RSS", Unit::Megabytes);
 
 /// The keys are counted after each batch. Redis counts a client's buffers towards `maxmemory`, so a batch is small.
 const BATCH_BYTES: usize = 16 << 10;
@@ -66,8 +79,8 @@ struct Writer {
 
 impl Writer {
     fn new(scenario: &Scenario, client: Client) -> Result<Self> {
-        let bytes = scenario.usize_of("bytes");
-        let command = match scenario.u32_of("ttl") {
+        let bytes = scenario.get(BYTES);
+        let command = match scenario.get(TTL) {
             0 => SET.to_owned(),
             seconds => format!("{SET} EX {seconds}"),
         };
@@ -94,8 +107,8 @@ impl Writer {
 fn measure(scenario: &Scenario, server: &Target, row: &mut Row) -> Result<()> {
     let mut client = server.client()?;
     let empty = client.info("memory")?.integer("used_memory")?;
-    let maxmemory = empty + scenario.usize_of("memory") as u64;
-    client.configure("maxmemory-policy", scenario.text_of("policy"))?;
+    let maxmemory = empty + scenario.get(MEMORY);
+    client.configure("maxmemory-policy", scenario.get(POLICY))?;
     client.configure("maxmemory", &maxmemory.to_string())?;
 
     // The cache is full as soon as a key is missing.
@@ -107,7 +120,7 @@ fn measure(scenario: &Scenario, server: &Target, row: &mut Row) -> Result<()> {
     ensure!(when_full > 0, "the cache holds no key");
 
     let filled = writer.written;
-    let turnovers = f64::from(scenario.u32_of("turnovers"));
+    let turnovers = f64::from(scenario.get(TURNOVERS));
     let mut held: Vec<(f64, f64)> = Vec::new();
     let ((), usage) = server.usage_during(|| {
         while held
@@ -125,16 +138,13 @@ fn measure(scenario: &Scenario, server: &Target, row: &mut Row) -> Result<()> {
         let later = held.iter().filter(|(turnover, _)| *turnover >= start);
         later.map(|(_, keys)| *keys).reduce(f64::min)
     };
-    row.higher_is_better("fewest keys", fewest_after(0.0));
-    row.higher_is_better(
-        "fewest keys in the last turnover",
-        fewest_after(turnovers - 1.0),
-    );
-    row.detail("keys when first full", f64::from(when_full));
+    row.put(FEWEST_KEYS, fewest_after(0.0));
+    row.put(FEWEST_AT_END, fewest_after(turnovers - 1.0));
+    row.put(KEYS_WHEN_FULL, f64::from(when_full));
     let cpu_per_set = usage.cpu / f64::from(writer.written - filled);
-    row.detail("CPU us/SET", 1e6 * cpu_per_set);
+    row.put(CPU, 1e6 * cpu_per_set);
     let resident = server.sum_of(Process::resident_bytes)?;
-    row.detail("RSS MB", resident.map(|bytes| bytes as f64 / 1e6));
+    row.put(RSS, resident.map(|bytes| bytes as f64 / 1e6));
 
     let step = held.len().div_ceil(CHART_POINTS);
     let points = held.into_iter().step_by(step).collect();

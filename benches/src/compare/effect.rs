@@ -4,16 +4,15 @@
 //! `get`. Only the command line is checked, because the user may have narrowed a suite so that its own values do not apply.
 
 use anyhow::{Result, bail, ensure};
-use dovetail_backends::eviction::POLICIES;
 
 use super::Job;
 use crate::args::CompareArgs;
-use crate::benchmarks::miss_ratio::{self, replay::Policy};
-use crate::load::workload;
+
 use crate::measure::COUNTER;
-use crate::parameters::{Parameters, Scenario, parse_parameters, values_of};
+use crate::parameters::{Only, Parameters, Scenario, parse_parameters, values_of};
 use crate::record::Section;
-use crate::server::variants::{self, SERVER};
+use crate::round::Benchmark;
+use crate::server::variants;
 use crate::server::{Kind, System};
 use crate::sweep::{self, Sweep};
 
@@ -50,74 +49,13 @@ const OPTIONS: &[Measuring] = &[
     Measuring { name: "name", is_given: |args| !args.names.is_empty(), applies: |_, _| true, needs: "" },
 ];
 
-/// When a benchmark uses a parameter. Lists have spaces between their words.
-#[derive(Clone, Copy, Debug)]
-enum Only {
-    /// If another parameter has one of these values.
-    With(&'static str, &'static str),
-    /// If another parameter is missing, or has a value besides these.
-    Unless(&'static str, &'static str),
-    /// If another parameter is given.
-    Beside(&'static str),
-    /// If another parameter is not given.
-    Without(&'static str),
-    /// The benchmark sets this directive itself.
-    Never,
-}
-
-/// The benchmarks, or `*` for all, with parameters or directives that they use only under a condition.
-#[rustfmt::skip]
-const CONDITIONS: &[(&str, &str, Only)] = &[
-    ("eviction", "flush", Only::Beside("live")),
-    ("eviction", "evictable", Only::Beside("workload")),
-    ("eviction", "with-ttl ttls permanent bytes warm-up requests traces format columns separator header", Only::Without("workload")),
-    ("eviction miss-ratio", "keys", Only::With("trace", "zipf scan shift")),
-    ("eviction miss-ratio", "skew", Only::With("trace", "zipf scan")),
-    ("eviction miss-ratio", "format columns separator header", Only::Unless("trace", "web12 orm-busy cloudphysics zipf scan shift")),
-    ("miss-ratio", "bytes", Only::With("metadata", "charged")),
-    ("on-disk", "length", Only::With("data", "hashes sorted-sets cold-hashes cold-sorted-sets")),
-    ("persistence", "keys bytes clients pipeline seconds syscalls", Only::Without("workload")),
-    ("pollers replication", "seconds", Only::Without("workload")),
-    ("pollers replication", "sample", Only::Beside("workload")),
-    ("replication", "broker", Only::With("ack", "log")),
-    ("resync", "rate bandwidth timeout", Only::Unless("missed", "0")),
-    ("search", "seconds", Only::Unless("phase", "create scan add replace")),
-    ("tiering", "passes", Only::With("phase", "hot cold")),
-    ("tiering", "depth", Only::With("phase", "cold")),
-    ("tiering", "replacements", Only::With("phase", "replace")),
-    ("tiering", "rate duration", Only::With("phase", "soak")),
-    ("tiering", "seconds", Only::With("phase", "hot cold")),
-    ("tls-handshakes", "idle", Only::With("test", "idle")),
-    ("tls-handshakes", "handshakes", Only::Unless("test", "idle")),
-    ("vectors", "M", Only::Unless("type", "ft-flat")),
-    ("vectors", "M", Only::Unless("index", "flat")),
-
-    ("eviction turnover", "maxmemory-policy", Only::Never),
-    ("turnover", "maxmemory", Only::Never),
-    ("persistence recovery consistency", "appendonly", Only::Never),
-    ("persistence recovery", "aof-use-rdb-preamble auto-aof-rewrite-percentage", Only::Never),
-    ("persistence snapshots", "save", Only::Never),
-    ("persistence recovery", "appendfsync", Only::Never),
-    ("consistency", "replica-announce-port", Only::Never),
-    ("resync replication consistency failover", "repl-diskless-sync-delay", Only::Never),
-    ("resync", "repl-backlog-size", Only::Without("backlog")),
-    ("resync", "client-output-buffer-limit", Only::Without("buffer")),
-    ("memory", "tracking-table-max-keys", Only::Without("tracking")),
-    ("requests replication consistency failover", "replication-mode replication-copies", Only::Unless("ack", "quorum all lease")),
-    ("*", "io-threads", Only::Without("threads")),
-    ("*", "snapshot-method", Only::Without("snapshot")),
-    ("*", "tiered-store", Only::Without("cold")),
-    ("*", "replication-link", Only::Without("link")),
+/// The directives that a parameter of the servers decides, in every benchmark.
+const DIRECTIVES: [(&str, Only); 4] = [
+    ("io-threads", Only::Without("threads")),
+    ("snapshot-method", Only::Without("snapshot")),
+    ("tiered-store", Only::Without("cold")),
+    ("replication-link", Only::Without("link")),
 ];
-
-/// The benchmarks whose parameter `workload` decides which of their other parameters apply.
-const WITH_WORKLOADS: &str = "requests latency engine";
-/// The benchmarks that send the same requests with every seed.
-const NOT_RANDOM: &str = "memory turnover tls-handshakes";
-
-fn is_listed(word: &str, list: &str) -> bool {
-    list.split(' ').any(|known| known == word)
-}
 
 /// Fails if a run that only shows recorded results has an option for measuring.
 pub(super) fn check_without_measuring(args: &CompareArgs) -> Result<()> {
@@ -170,89 +108,29 @@ pub(crate) fn used_part(section: &Section, scenario: &Scenario) -> Scenario {
     let pairs = scenario.0.iter().cloned();
     params.extend(pairs.map(|(param, value)| (param, vec![value])));
     scenario.only(|param| {
-        need_among(&section.benchmark, &params, param, scenario.text_of(param)).is_none()
+        let value = scenario.given(param).unwrap_or_default();
+        need_among(section.facts(), &params, param, value).is_none()
     })
 }
 
 /// What the other parameters lack for `param=value` to have an effect; `None` if it has one.
-fn need_among(benchmark: &str, params: &Parameters, param: &str, value: &str) -> Option<String> {
-    for &(benchmarks, names, only) in CONDITIONS {
-        let is_meant = benchmarks == "*" || is_listed(benchmark, benchmarks);
-        if is_meant && is_listed(param, names) && !only.holds(params) {
-            return Some(only.need());
-        }
-    }
-
-    if benchmark == miss_ratio::BENCHMARK.name {
-        return need_of_policies(values_of(params, "policy"), param);
-    }
-    if !is_listed(benchmark, WITH_WORKLOADS) || param == "workload" {
-        return None;
-    }
-    let workloads = values_of(params, "workload");
-    let is_obeyed = |workload: &String| {
-        let mut pairs = vec![format!("{param}={value}"), format!("workload={workload}")];
-        for other in ["preload", "speed"] {
-            let first = values_of(params, other).first();
-            pairs.extend(first.map(|value| format!("{other}={value}")));
-        }
-        workload::obeys(&Scenario::from(pairs), param)
+fn need_among(
+    benchmark: &Benchmark,
+    params: &Parameters,
+    param: &str,
+    value: &str,
+) -> Option<String> {
+    let directive = benchmark
+        .directives
+        .iter()
+        .chain(&DIRECTIVES)
+        .find(|(name, _)| *name == param);
+    let only = match benchmark.parameter(param) {
+        Some(declared) => declared.only,
+        None => directive.map_or(Only::Always, |&(_, only)| only),
     };
-    if workloads.iter().any(is_obeyed) {
-        return None;
-    }
-    Some(format!(
-        "a workload that uses it, unlike {}",
-        workloads.join(" and ")
-    ))
-}
-
-/// The policy that a parameter of `miss-ratio` needs, if `policies` lack it. No policies stand for all.
-fn need_of_policies(policies: &[String], param: &str) -> Option<String> {
-    let users = match param {
-        "samples" => "lru lrm lfu hyperbolic",
-        "lfu-log-factor" | "lfu-decay-time" => "lfu",
-        _ => return None,
-    };
-    let may_use = |name: &String| match Policy::named(name) {
-        Ok(Policy::Served(entry, _)) => {
-            let is_of_plugin = POLICIES.iter().all(|known| known.name != entry.name);
-            is_of_plugin || is_listed(entry.name, users)
-        }
-        _ => name == "all",
-    };
-    let is_used = policies.is_empty() || policies.iter().any(may_use);
-    (!is_used).then(|| format!("policy={}", users.replace(' ', " or ")))
-}
-
-impl Only {
-    fn holds(self, params: &Parameters) -> bool {
-        let values = |other| values_of(params, other);
-        match self {
-            Self::With(other, list) => values(other).iter().any(|value| is_listed(value, list)),
-            Self::Unless(other, list) => {
-                values(other).is_empty()
-                    || values(other).iter().any(|value| !is_listed(value, list))
-            }
-            Self::Beside(other) => !values(other).is_empty(),
-            Self::Without(other) => values(other).is_empty(),
-            Self::Never => false,
-        }
-    }
-
-    fn need(self) -> String {
-        match self {
-            Self::With(other, list) => format!("{other}={}", list.replace(' ', " or ")),
-            Self::Unless(other, list) => {
-                format!("a value of {other} besides {}", list.replace(' ', ", "))
-            }
-            Self::Beside(other) => format!("the parameter {other}"),
-            Self::Without(other) => format!("a run without {other}, which already decides that"),
-            Self::Never => {
-                "another benchmark, because this one sets that directive itself".to_owned()
-            }
-        }
-    }
+    only.need(params)
+        .or_else(|| (benchmark.need)(params, param, value))
 }
 
 impl Job {
@@ -260,9 +138,17 @@ impl Job {
         values_of(&self.invocation.params, param)
     }
 
-    /// The servers that are measured. `index` replaces those that the job has found.
+    /// What the job lacks to measure servers at all.
+    fn need_for_servers(&self) -> Option<String> {
+        self.invocation
+            .benchmark
+            .uses_servers
+            .need(&self.invocation.params)
+    }
+
+    /// The servers that are measured.
     fn servers(&self) -> &[System] {
-        if !self.values("index").is_empty() {
+        if self.need_for_servers().is_some() {
             return &[];
         }
         &self.systems
@@ -280,13 +166,11 @@ impl Job {
     fn measures(&self, peer: &System) -> bool {
         let is_its_variant =
             |system: &System| system.name.starts_with(&peer.name) && system.command == peer.command;
-        let needs_disk = self.invocation.benchmark.name == "on-disk";
-        self.servers().iter().any(is_its_variant)
-            && (!needs_disk || peer.is_kvrocks() || peer.has_tiering())
+        self.servers().iter().any(is_its_variant) && (self.invocation.benchmark.suits)(peer)
     }
 
     fn is_random(&self) -> bool {
-        self.servers().len() > 1 || !is_listed(self.invocation.benchmark.name, NOT_RANDOM)
+        self.servers().len() > 1 || self.invocation.benchmark.is_random
     }
 
     /// What the job lacks for `param=text` to have an effect; `None` if it has one.
@@ -298,7 +182,7 @@ impl Job {
         }
 
         let mut value = text.to_owned();
-        if let Some(declared) = benchmark.params.iter().find(|known| known.name == param) {
+        if let Some(declared) = benchmark.parameter(param) {
             value = declared.checked(&[value]).ok()?.concat();
             // The command that repeats a row has all defaults, whichever servers it measures.
             if !declared.default_values().contains(&value)
@@ -314,36 +198,26 @@ impl Job {
                 .iter()
                 .any(|system| variants::has_value(system, param, text))
         {
-            return Some(match param {
-                SERVER => "a benchmark of servers, without index=".to_owned(),
-                _ => "a measured server that supports it, such as server=dovetail".to_owned(),
-            });
+            let need = "a measured server that supports it, such as server=dovetail";
+            return Some(self.need_for_servers().unwrap_or_else(|| need.to_owned()));
         }
-        need_among(benchmark.name, &invocation.params, param, &value)
+        need_among(benchmark, &invocation.params, param, &value)
     }
 
     /// The servers that a parameter of the benchmark itself needs, if the job lacks them.
     fn need_of_servers(&self, param: &str, value: &str) -> Option<&'static str> {
         let has = |is_wanted: fn(&System) -> bool| self.servers().iter().any(is_wanted);
-        let (is_met, need) = match (self.invocation.benchmark.name, param, value) {
-            (_, "null", "yes") => (
+        let (is_met, need) = match (param, value) {
+            ("null", "yes") => (
                 has(|system| system.kind.is_null()),
                 "null among the values of server=",
             ),
-            (_, "syscalls", "yes") => (
+            ("syscalls", "yes") => (
                 has(System::is_one_process) && COUNTER.is_some(),
                 "perf or strace, and a single server that the benchmark starts",
             ),
-            (_, "cores", "shared") => (self.starts_server(), LOCAL_SERVER),
-            ("persistence", "uptime", _) => (
-                self.has_dovetail(),
-                "server=dovetail, because only its power failures are emulated",
-            ),
-            ("on-disk", "persistence", _) => (
-                has(|system| !system.is_kvrocks()),
-                "a server besides Kvrocks",
-            ),
-            _ => return None,
+            ("cores", "shared") => (self.starts_server(), LOCAL_SERVER),
+            _ => return (self.invocation.benchmark.need_of_servers)(self.servers(), param),
         };
         (!is_met).then_some(need)
     }
@@ -356,12 +230,16 @@ mod tests {
     use super::*;
     use crate::args::{self, Task};
     use crate::benchmarks;
-    use crate::compare::suite::{self, REPORT, SUITES};
+    use crate::compare::suite::{self, REPORT};
     use crate::notes::LESSONS;
-    use crate::parameters::{scenario, texts_of};
+    use crate::parameters::{owned, scenario, texts_of};
 
     /// Nothing listens on this port.
     const REMOTE: &str = "--remote far=redis://127.0.0.1:1";
+
+    fn is_listed(word: &str, list: &str) -> bool {
+        list.split(' ').any(|known| known == word)
+    }
 
     fn arguments(line: &str) -> Result<Box<CompareArgs>> {
         let words = format!("dovetail-bench compare {line}");
@@ -519,53 +397,50 @@ mod tests {
 
     #[test]
     fn each_condition_names_real_parameters_and_decides() {
-        for &(benchmarks, names, only) in CONDITIONS {
-            let (other, list) = match only {
-                Only::With(other, list) | Only::Unless(other, list) => (other, list),
-                Only::Beside(other) | Only::Without(other) => (other, "1"),
-                Only::Never => ("cores", "free"),
-            };
-            let values = Vec::from_iter(list.split(' ').map(str::to_owned));
-            let given = vec![(other.to_owned(), values.clone())];
-            let (with, without) = match only {
-                Only::With(..) | Only::Beside(_) => (true, false),
-                Only::Unless(..) | Only::Without(_) => (false, true),
-                Only::Never => (false, false),
-            };
-
-            for name in benchmarks.replace('*', "stalls").split(' ') {
-                let params = suite::benchmark(name).unwrap().params;
-                let declared = |param| params.iter().find(|known| known.name == param);
-                for param in names.split(' ').chain([other]) {
+        for benchmark in benchmarks::all() {
+            let declared = benchmark
+                .parameters()
+                .into_iter()
+                .map(|param| (param.name, param.only));
+            let directives = benchmark.directives.iter().chain(&DIRECTIVES).copied();
+            for (param, only) in declared.chain(directives) {
+                let (other, values, is_used_with_it) = match only {
+                    Only::Always => continue,
+                    Only::With(other, values) => (other, owned(values), true),
+                    Only::Unless(other, values) => (other, owned(values), false),
+                    Only::Beside(other) => (other, Vec::new(), true),
+                    Only::Without(other) => (other, Vec::new(), false),
+                    Only::Never => (param, Vec::new(), false),
+                };
+                let context = format!("{} {param}", benchmark.name);
+                for name in [param, other] {
                     assert!(
-                        declared(param).is_some() || variants::is_known(param),
-                        "{name} {param}"
+                        benchmark.parameter(name).is_some() || variants::is_known(name),
+                        "{context}"
                     );
                 }
-                if let Some(other) = declared(other) {
-                    other.checked(&values).unwrap();
+                if let Some(other) = benchmark.parameter(other) {
+                    other.checked(&values).expect(&context);
                 }
-                for param in names.split(' ') {
-                    let is_used = |params| need_among(name, params, param, "1").is_none();
-                    let mut no_others = vec![("workload".to_owned(), vec!["get".to_owned()])];
-                    no_others
-                        .retain(|(param, _)| param != other && is_listed(name, WITH_WORKLOADS));
-                    let all = [given.clone(), no_others.clone()].concat();
-                    assert_eq!(
-                        (is_used(&all), is_used(&no_others)),
-                        (with, without),
-                        "{name} {param}"
-                    );
-                }
+
+                let value = values.first().map_or("1", String::as_str);
+                let with_it = vec![(other.to_owned(), owned(&[value]))];
+                let is_used = [with_it, Vec::new()].map(|params| only.need(&params).is_none());
+                let is_used_without_it = !is_used_with_it && other != param;
+                assert_eq!(is_used, [is_used_with_it, is_used_without_it], "{context}");
             }
         }
+        assert_refused("vectors index=flat M=8", "M=8");
+        assert_refused("requests threads=2 io-threads=3", "io-threads=3");
         assert_refused("tiering phase=hot rate=5", "rate=5");
         assert_refused("turnover maxmemory=1gb", "maxmemory=1gb");
     }
 
     #[test]
     fn commands_that_the_reports_print_are_accepted() {
-        let suites = SUITES.iter().map(|suite| suite.0).chain([REPORT, "notes"]);
+        let suites = benchmarks::all()
+            .map(|one| one.name)
+            .chain([REPORT, "notes"]);
         let mut lines = Vec::from_iter(LESSONS.iter().map(|lesson| lesson.full_command.to_owned()));
         let exercises = LESSONS.iter().flat_map(|lesson| lesson.exercise.commands);
         lines.extend(
@@ -583,7 +458,7 @@ mod tests {
 
         // The command for a row has the defaults of its benchmark.
         for benchmark in benchmarks::all() {
-            let first = benchmark.params.iter().filter_map(|param| {
+            let first = benchmark.parameters().into_iter().filter_map(|param| {
                 Some((
                     param.name.to_owned(),
                     param.default_values().first()?.clone(),

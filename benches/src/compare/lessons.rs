@@ -64,8 +64,8 @@ fn needed_keys(
 
     let row = ended.ok().and(record.sections[0].rows.first());
     Ok(row.and_then(|row| {
-        let measured = row.value_of(sizing.metric)?;
-        sizing.keys_for(row.scenario.number_of(KEYS), measured)
+        let measured = row.get(sizing.metric)?;
+        sizing.keys_for(row.scenario.number(KEYS)?, measured)
     }))
 }
 

@@ -3,20 +3,17 @@
 use dovetail_backends::poller::{AUTO, PollerEntry, choose};
 
 use super::Job;
-use crate::benchmarks::miss_ratio::{self, METADATA};
-use crate::benchmarks::persistence::{self, snapshots};
+
 use crate::parameters::values_of;
 use crate::plugins;
 
 const PARTIAL_CYCLES: &str = "persistence=rdb starts a snapshot one second after the last. The AOF is never rewritten \
     by itself unless the settings say so, and until then hybrid does the same work as aof-everysec. To compare them \
     over the same period, run `dovetail-bench persistence`.";
-const FREE_METADATA: &str = "The metadata of a policy does not count towards the cache size, although it does in a \
-    server. To compare at equal memory, add metadata=charged.";
 
 impl Job {
     pub(super) fn limits(&self) -> Vec<String> {
-        let benchmark = self.invocation.benchmark.name;
+        let benchmark = self.invocation.benchmark;
         let of_servers = self.invocation.server_parameters();
 
         let mut limits = Vec::new();
@@ -24,16 +21,10 @@ impl Job {
             let asked = values_of(&of_servers, "poller");
             limits.extend(skipped_pollers(plugins::backends().pollers(), asked));
         }
-        if !values_of(&of_servers, "persistence").is_empty()
-            && ![persistence::NAME, snapshots::BENCHMARK.name].contains(&benchmark)
-        {
+        if !values_of(&of_servers, "persistence").is_empty() && !benchmark.completes_saves {
             limits.push(PARTIAL_CYCLES.to_owned());
         }
-        if benchmark == miss_ratio::BENCHMARK.name
-            && values_of(&self.invocation.params, METADATA.name).is_empty()
-        {
-            limits.push(FREE_METADATA.to_owned());
-        }
+        limits.extend((benchmark.limit)(&self.invocation.params).map(str::to_owned));
         limits
     }
 }

@@ -21,14 +21,14 @@ use dovetail_backends::sys::file::is_device_or_pipe;
 use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
 use crate::args::CompareArgs;
-use crate::benchmarks::{self, miss_ratio};
+
 use crate::escape::shell_line;
 use crate::measure::{CpuTimes, Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, texts_of, values_of};
 use crate::record::journal::Output;
 use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
-use crate::round::Round;
+use crate::round::{Outline, Round};
 use crate::server::variants;
 use crate::server::{Kind, Originals, Pinning, System, Testbed, ensure_all_restored};
 use crate::version;
@@ -113,7 +113,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 /// Prints a text that is no result. One of the four comparisons only logs it, so that its screen stands alone.
 fn print_aside(record: &Record, text: &str) {
     match &record.sections[..] {
-        [only] if benchmarks::is_main(&only.benchmark) && !only.is_lesson => progress::log(text),
+        [only] if only.facts().screen.is_some() && !only.is_lesson => progress::log(text),
         _ => print_text(text),
     }
 }
@@ -171,7 +171,7 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
 fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
     let mut invocations = invocations(args, texts)?;
     // Finding the installed servers runs each of them.
-    let servers = if invocations.iter().any(|one| one.benchmark.has_servers) {
+    let servers = if invocations.iter().any(|one| one.benchmark.has_servers()) {
         args.programs.find_systems()?
     } else {
         Vec::new()
@@ -336,7 +336,7 @@ impl Job {
     fn new(args: &CompareArgs, invocation: Invocation, servers: &[System]) -> Result<Self> {
         let setting = |param| values_of(&invocation.params, param).concat();
         let mut systems = Vec::new();
-        if invocation.benchmark.has_servers {
+        if invocation.benchmark.has_servers() {
             systems = servers.to_vec();
             systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
             let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -363,25 +363,23 @@ impl Job {
         args.rounds.unwrap_or(self.invocation.default_rounds())
     }
 
-    /// For one of the four comparisons, says how long it takes, and lets Ctrl-C end it with a result.
+    /// If the benchmark has an estimate, says how long it takes, and lets Ctrl-C end it with a result.
     fn announce(&self, args: &CompareArgs, time_limit: Option<Duration>) -> Result<()> {
         let Invocation {
             benchmark, params, ..
         } = &self.invocation;
-        if !benchmarks::is_main(benchmark.name) {
+        let Some(expected_seconds) = benchmark.expected_seconds else {
             return Ok(());
-        }
+        };
         interrupt::catch()?;
 
         let expected = || {
-            let rounds = self.rounds(args);
-            benchmarks::expected_seconds(
-                benchmark,
+            expected_seconds(Outline {
                 params,
-                &self.systems,
-                &self.testbed(args),
-                rounds,
-            )
+                systems: &self.systems,
+                testbed: &self.testbed(args),
+                rounds: self.rounds(args).into(),
+            })
         };
         progress::announce(time_limit.map_or_else(expected, |time| time.as_secs_f64()));
         Ok(())
@@ -394,7 +392,7 @@ impl Job {
 
     /// Whether the job is a sweep that runs to its end in one go. Under a time limit, it runs round by round instead.
     fn is_whole_sweep(&self, args: &CompareArgs) -> bool {
-        self.invocation.benchmark.name == miss_ratio::BENCHMARK.name && args.minutes.is_none()
+        self.invocation.benchmark.is_sweep && args.minutes.is_none()
     }
 
     /// The number of rounds that [`Self::run_round`] measures.
@@ -412,6 +410,24 @@ impl Job {
         self.invocation.entry.seconds.map(|each| each * systems)
     }
 
+    /// The systems to measure. If that is this program itself, its version goes into the record.
+    fn systems_of_round(&self, record: &mut Record) -> Result<Vec<System>> {
+        if self.invocation.benchmark.has_servers() {
+            return Ok(self.systems.clone());
+        }
+        let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
+        let own = Testbed::default();
+        own.note_version("dovetail-bench", version, Some(Process::current()));
+        for system in own.into_versions() {
+            record.add_system(system)?;
+        }
+        Ok(vec![System::new(
+            "dovetail",
+            Kind::Dovetail(String::new()),
+            [],
+        )])
+    }
+
     /// Measures one round, and adds its results to a section of the record. The inner `Result` is an error if the
     /// benchmark itself has failed.
     fn run_round(
@@ -423,16 +439,7 @@ impl Job {
         section: usize,
     ) -> Result<Result<()>> {
         let benchmark = self.invocation.benchmark;
-        let mut systems = self.systems.clone();
-        if !benchmark.has_servers {
-            let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
-            let own = Testbed::default();
-            own.note_version("dovetail-bench", version, Some(Process::current()));
-            for system in own.into_versions() {
-                record.add_system(system)?;
-            }
-            systems.push(System::new("dovetail", Kind::Dovetail(String::new()), []));
-        }
+        let systems = self.systems_of_round(record)?;
 
         let rounds = self.rounds_at_once(args);
         let json = file_for_partial_results(args).filter(|_| self.is_whole_sweep(args));
@@ -485,10 +492,20 @@ impl Job {
 
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
         round.results.remarks.extend(error);
-        for remark in &mut round.results.remarks {
+        let reasons = round
+            .results
+            .failures
+            .iter_mut()
+            .flat_map(|row| &mut row.invalid);
+        for remark in round.results.remarks.iter_mut().chain(reasons) {
             *remark = benchmark.public_remark(&round.params, std::mem::take(remark));
         }
-        for row in &mut round.results.rows {
+        for row in round
+            .results
+            .rows
+            .iter_mut()
+            .chain(&mut round.results.failures)
+        {
             row.scenario = benchmark.public_scenario(&row.scenario);
         }
         self.has_ended = ended.is_err() || round.results.rows.is_empty();

@@ -16,7 +16,7 @@ fn stand_in(placeholder: &str, value: &str) -> String {
 impl Benchmark {
     /// What the results show instead of `value`, if the parameter `name` is private.
     fn stand_in(&self, name: &str, value: &str) -> Option<String> {
-        let param = self.params.iter().find(|param| param.name == name)?;
+        let param = self.parameter(name)?;
         (!param.placeholder.is_empty()).then(|| stand_in(param.placeholder, value))
     }
 

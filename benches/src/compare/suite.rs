@@ -22,17 +22,6 @@ pub(crate) const BUILT_IN: [(&str, &str); 2] = [
     (REPORT, "Dovetail beside Redis and Valkey"),
 ];
 
-/// What the name of a benchmark stands for on the command line, if it has default parameters that choose servers.
-#[rustfmt::skip]
-pub(crate) const SUITES: &[(&str, &[&str])] = &[
-    ("pollers", &["pollers server=dovetail poller=all"]),
-    ("persistence", &["persistence server=dovetail persistence=all"]),
-    ("eviction", &["eviction server=dovetail"]),
-    ("replication", &["replication server=dovetail"]),
-    ("expiry", &["expiry expiry-cycle=ordered,sampled"]),
-    ("tiering", &["tiering cold=none,log server=dovetail"]),
-];
-
 /// A section of a suite. A missing name, title or text is taken from its benchmark.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -83,10 +72,8 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
         };
         return Ok(LESSONS.iter().map(of_lesson).collect());
     }
-    Ok(match SUITES.iter().find(|(suite, _)| *suite == name) {
-        Some((_, commands)) => commands.iter().copied().map(entry).collect(),
-        None => vec![entry(name)],
-    })
+    let servers = benchmarks::named(name).map_or("", |benchmark| benchmark.servers);
+    Ok(vec![entry(&format!("{name} {servers}"))])
 }
 
 /// The error message for a command line that names no benchmark. It lists those that accept all of `params`.
@@ -153,7 +140,7 @@ impl Invocation {
             bail!(unknown_parameter(benchmark, param));
         }
 
-        for spec in benchmark.params {
+        for spec in benchmark.parameters() {
             let is_given = |name| !values_of(of_user, name).is_empty();
             ensure!(
                 !(is_given(spec.name) && is_given(spec.replaces)),
@@ -166,7 +153,9 @@ impl Invocation {
         let is_replaced = |name: &str, by: &Parameters| {
             by.iter().any(|(param, _)| {
                 param == name
-                    || declared(benchmark, param).is_some_and(|spec| spec.replaces == name)
+                    || benchmark
+                        .parameter(param)
+                        .is_some_and(|spec| spec.replaces == name)
             })
         };
         given.retain(|(param, _)| !is_replaced(param, of_user));
@@ -174,12 +163,12 @@ impl Invocation {
         given.extend(of_user.iter().filter(understood).cloned());
 
         let mut params = given.clone();
-        let spec = benchmark.params.iter();
+        let spec = benchmark.parameters().into_iter();
         let missing = spec.filter(|param| !is_replaced(param.name, &given));
         params.extend(missing.map(|param| (param.name.to_owned(), param.default_values())));
 
         for (param, values) in &mut params {
-            if let Some(spec) = declared(benchmark, param) {
+            if let Some(spec) = benchmark.parameter(param) {
                 *values = spec.checked(values)?;
             }
         }
@@ -217,7 +206,7 @@ impl Invocation {
     pub(crate) fn server_parameters(&self) -> Parameters {
         let mut params = self.given.clone();
         params.retain(|(param, _)| {
-            declared(self.benchmark, param).is_none() && !sweep::is_swept(self.benchmark, param)
+            self.benchmark.parameter(param).is_none() && !sweep::is_swept(self.benchmark, param)
         });
         params
     }
@@ -226,13 +215,13 @@ impl Invocation {
     pub(crate) fn compared_parameters(&self) -> Parameters {
         let mut params = self.given.clone();
         let is_list = |spec: &Parameter| spec.role == Role::List;
-        params.retain(|(param, _)| declared(self.benchmark, param).is_none_or(is_list));
+        params.retain(|(param, _)| self.benchmark.parameter(param).is_none_or(is_list));
         params
     }
 }
 
 pub(crate) fn benchmark(name: &str) -> Result<&'static Benchmark> {
-    benchmarks::all().find(|one| one.name == name).with_context(|| {
+    benchmarks::named(name).with_context(|| {
         format!("'{name}' is not of the form NAME=VALUE,VALUE, and no benchmark or suite: see `dovetail-bench list`")
     })
 }
@@ -247,19 +236,19 @@ pub(crate) fn keep_named(invocations: &mut Vec<Invocation>, names: &[String]) ->
     Ok(())
 }
 
-fn declared(benchmark: &Benchmark, name: &str) -> Option<&'static Parameter> {
-    benchmark.params.iter().find(|param| param.name == name)
-}
-
 fn understands(benchmark: &Benchmark, param: &str) -> bool {
-    declared(benchmark, param).is_some()
-        || (benchmark.has_servers && variants::is_known(param))
+    benchmark.parameter(param).is_some()
+        || (benchmark.has_servers() && variants::is_known(param))
         || sweep::is_swept(benchmark, param)
 }
 
 /// The error message for a parameter that the benchmark does not accept. It lists the valid ones.
 fn unknown_parameter(benchmark: &Benchmark, param: &str) -> String {
-    let spec: Vec<&str> = benchmark.params.iter().map(|param| param.name).collect();
+    let spec: Vec<&str> = benchmark
+        .parameters()
+        .iter()
+        .map(|param| param.name)
+        .collect();
     let title = benchmark.title;
     let spec = spec.join(", ");
     let mut text = format!("'{param}' is not a parameter of '{title}'. Its parameters are {spec}.");
@@ -270,7 +259,7 @@ fn unknown_parameter(benchmark: &Benchmark, param: &str) -> String {
             of_backends.join(", ")
         );
     }
-    if benchmark.has_servers {
+    if benchmark.has_servers() {
         text += &format!(" {}", variants::help());
         text.extend(variants::similar(param).map(|other| format!(" Did you mean {other}?")));
     }
@@ -293,14 +282,18 @@ mod tests {
 
     #[test]
     fn every_suite_and_every_benchmark_is_valid() {
-        for (name, _) in SUITES {
-            benchmark(name).unwrap();
-        }
         for name in benchmarks::all()
             .map(|benchmark| benchmark.name)
             .chain([REPORT, NOTES])
         {
             asked(name, "").expect(name);
+        }
+    }
+
+    #[test]
+    fn every_default_is_an_allowed_value() {
+        for param in benchmarks::all().flat_map(Benchmark::parameters) {
+            param.checked(&param.default_values()).expect(param.name);
         }
     }
 
@@ -375,7 +368,7 @@ mod tests {
             let name = benchmark.name;
             if drawing.contains(&name) {
                 asked(name, "bytes=100..4k").unwrap();
-            } else if declared(benchmark, "bytes").is_some() {
+            } else if benchmark.parameter("bytes").is_some() {
                 let error = asked(name, "bytes=100..4k").unwrap_err().to_string();
                 assert!(error.contains("needs one number"), "{name}: {error}");
             }

@@ -2,7 +2,7 @@
 
 use rand::RngExt;
 
-use crate::parameters::{Scenario, range, rounded_down};
+use crate::parameters::{Scenario, number, range, rounded_down};
 
 /// All sizes from `least` to `most` bytes, including both, with equal probability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,12 +14,13 @@ pub(crate) struct ValueSizes {
 impl ValueSizes {
     /// The sizes that the parameter `bytes` names.
     pub(crate) fn of(scenario: &Scenario) -> Self {
-        match range(scenario.text_of("bytes")) {
+        let text = scenario.given("bytes").unwrap_or_default();
+        match range(text) {
             Some([least, most]) => Self {
                 least: rounded_down(least) as usize,
                 most: rounded_down(most) as usize,
             },
-            None => scenario.usize_of("bytes").into(),
+            None => (number(text).map_or(0, rounded_down) as usize).into(),
         }
     }
 

@@ -360,7 +360,7 @@ fn is_recording(text: &str) -> bool {
 /// it does not apply.
 pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
     let fit = |scenario: Scenario| {
-        let text = scenario.text_of("workload");
+        let text = scenario.given("workload").unwrap_or_default();
         let field_bytes = ycsb::FIELD_BYTES.to_string();
         let mut unused = "speed";
         let mut prescribed = Vec::new();
@@ -390,8 +390,8 @@ pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
 /// Whether the workload of a scenario uses the value that the scenario has for `param`.
 pub(crate) fn obeys(scenario: &Scenario, param: &str) -> bool {
     let is_kept = fitted(vec![scenario.clone()])[0].given(param) == scenario.given(param);
-    let text = scenario.text_of("workload");
-    let wants_null = (param, scenario.text_of(param)) == ("null", "yes");
+    let text = scenario.given("workload").unwrap_or_default();
+    let wants_null = (param, scenario.given(param)) == ("null", Some("yes"));
     if is_recording(text) || ycsb::named(text).is_some() {
         return is_kept && !wants_null;
     }

@@ -39,6 +39,11 @@ impl Latencies {
         self.histogram += &other.histogram;
     }
 
+    /// The latencies in nanoseconds.
+    pub(crate) fn histogram(&self) -> &Histogram<u64> {
+        &self.histogram
+    }
+
     /// The number of recorded requests.
     pub(crate) fn count(&self) -> u64 {
         self.histogram.len()

@@ -5,7 +5,8 @@ use anyhow::{Context as _, Result};
 use super::results::{median_round, rounded};
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::resync::{
-    CATCH_UP, FULL, OVERFLOWS, PARTIAL, SENT, WAS_ABORTED, WAS_FULL, WAS_PARTIAL, WAS_UNFINISHED,
+    BACKLOG_SIZE, CATCH_UP, FULL, MISSED_BYTES, OVERFLOWS, PARTIAL, SENT, WAS_ABORTED, WAS_FULL,
+    WAS_PARTIAL, WAS_UNFINISHED,
 };
 use crate::record::Row;
 use crate::record::row::Span;
@@ -96,8 +97,11 @@ pub(super) static LESSON: Lesson = Lesson {
 
 fn timeline(results: &Results<'_>) -> Lanes {
     let title = |row: &Row| {
-        let megabytes = |param| row.scenario.number_of(param) / 1e6;
-        let (backlog, missed) = (megabytes("backlog"), megabytes("missed"));
+        let megabytes = |bytes: u32| f64::from(bytes) / 1e6;
+        let (backlog, missed) = (
+            megabytes(row.scenario.get(BACKLOG_SIZE).unwrap_or_default()),
+            megabytes(row.scenario.get(MISSED_BYTES)),
+        );
         format!("Backlog of {backlog} MB, and {missed} MB of missed writes")
     };
     Lanes {
@@ -109,7 +113,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
             (Tone::Bad, "full resync that was aborted"),
             (Tone::Idle, "still running at the end"),
         ],
-        groups: results.lanes_by("backlog", title, lane),
+        groups: results.lanes_by(BACKLOG_SIZE, title, lane),
     }
 }
 
@@ -147,7 +151,7 @@ fn lane(row: &Row) -> Option<Lane> {
 
 /// Checks that only a backlog that holds the missed writes gives a partial resync.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (small, large) = results.extremes("backlog")?;
+    let (small, large) = results.extremes(BACKLOG_SIZE)?;
     let sample = |backlog: &str, metric| results.sample(&format!("backlog={backlog}"), metric);
     let (full, overflows) = (sample(small, FULL)?, sample(small, OVERFLOWS)?);
     let (much, little) = (sample(small, SENT)?, sample(large, SENT)?);
@@ -155,8 +159,8 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let mut is_enough = true;
     let mut is_needed = true;
     for row in results.0 {
-        let full = sample(row.scenario.text_of("backlog"), FULL)?;
-        if row.scenario.number_of("backlog") > row.scenario.number_of("missed") {
+        let full = sample(row.scenario.text(BACKLOG_SIZE), FULL)?;
+        if row.scenario.get(BACKLOG_SIZE) > Some(row.scenario.get(MISSED_BYTES)) {
             is_enough &= full.median() == 0.0;
         } else {
             is_needed &= full.median() >= 1.0;
@@ -192,7 +196,7 @@ fn full_resyncs(count: f64) -> String {
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
-    let (small, _) = results.extremes("backlog")?;
+    let (small, _) = results.extremes(BACKLOG_SIZE)?;
     let attempts = results
         .selected(&format!("backlog={small}"))
         .find_map(attempts);

@@ -133,7 +133,7 @@ fn lane(row: &Row) -> Option<Lane> {
     if row.invalid.is_some() {
         return None;
     }
-    let (replied, replicated) = (row.value_of(LATENCY)?, row.value_of(LAG)?);
+    let (replied, replicated) = (row.get(LATENCY)?, row.get(LAG)?);
     let mut segments = Vec::new();
     if replicated > replied {
         segments.push(Segment::new(replied, replicated, Tone::Bad).labelled("not replicated yet"));
@@ -141,7 +141,7 @@ fn lane(row: &Row) -> Option<Lane> {
     segments.push(Segment::new(0.0, replied, Tone::Normal).labelled("waiting"));
     Some(Lane {
         name: server_name(row),
-        outcome: format!("{:.0} writes lost", row.value_of(LOST)?),
+        outcome: format!("{:.0} writes lost", row.get(LOST)?),
         segments,
         ..Lane::default()
     })

@@ -102,13 +102,13 @@ fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
     if row.kind == Kind::Peer {
         return None;
     }
-    let group = match row.scenario.text_of(WITH_TTL) {
+    let group = match row.scenario.text(WITH_TTL) {
         "0" => return None,
         "100" => "All keys have a TTL".to_owned(),
         share => format!("Only {share} % of the keys have a TTL"),
     };
     let mut bar = variant(row).to_owned();
-    if row.value_of(REFUSED)? > 0.0 {
+    if row.get(REFUSED)? > 0.0 {
         bar += " (refuses writes)";
     }
     Some(Place { group, bar })
@@ -117,7 +117,7 @@ fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
 /// Checks which policies refuse writes, and which keys they evict, with and without TTLs.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let sample = |policy: &str, share: u32, metric| {
-        results.sample(&format!("{policy} {WITH_TTL}={share}"), metric)
+        results.sample(&format!("{policy} with-ttl={share}"), metric)
     };
     // Whether the metric is 0 in each round, for each of the policies and shares.
     let never = |policies: &[&str], shares: &[u32], metric| -> Result<bool> {
@@ -178,7 +178,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
     let sample =
-        |share: u32, metric| results.sample(&format!("volatile-lru {WITH_TTL}={share}"), metric);
+        |share: u32, metric| results.sample(&format!("volatile-lru with-ttl={share}"), metric);
     Ok(format!(
         "with `volatile-lru` goes from {} % to {} %, and then refuses {} % of the writes",
         sample(100, HIT_RATIO)?,
@@ -199,9 +199,8 @@ mod tests {
         for policy in ALLKEYS.into_iter().chain(VOLATILE).chain(["noeviction"]) {
             for share in SHARES {
                 let (evicts, evicts_any) = behaviour(policy, share);
-                let row = |metric, value| {
-                    steady_row(&format!("{WITH_TTL}={share}"), policy, metric, value)
-                };
+                let row =
+                    |metric, value| steady_row(&format!("with-ttl={share}"), policy, metric, value);
                 let mut all = row(HIT_RATIO, if evicts { 80.0 } else { 20.0 });
                 all.metrics
                     .extend(row(REFUSED, 90.0 * f64::from(!evicts)).metrics);

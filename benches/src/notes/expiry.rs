@@ -4,10 +4,11 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::demonstrations::expiry;
 use super::peers::backend_name;
-use super::results::{median_round, rounded, rounds};
+use super::results::{median_round, rounded};
 use super::{Exercise, Figure, Lesson, Peers, Results, Sizing, Verdict};
-use crate::benchmarks::expiry::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
-use crate::record::Row;
+use crate::benchmarks::expiry::{DELETED, JITTER, LATENCY_CURVE, PREEMPTED, STALE, STALL};
+use crate::record::row::MAX_LATENCY;
+use crate::record::{Metric, Row};
 use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -97,10 +98,10 @@ pub(super) static LESSON: Lesson = Lesson {
 const STALL_MS: f64 = 5.0;
 
 /// The metric with the longest time that a GET took in a round, by the client's clock.
-const LONGEST_WAIT: &str = "max ms";
+const LONGEST_WAIT: Metric = MAX_LATENCY;
 
 fn timeline(results: &Results<'_>) -> Lanes {
-    let title = |row: &Row| match row.scenario.text_of("jitter") {
+    let title = |row: &Row| match row.scenario.text(JITTER) {
         "0" => "No jitter: all keys expire at once".to_owned(),
         seconds => format!("Jitter: the keys expire over {seconds} s"),
     };
@@ -111,7 +112,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
             (Tone::Bad, "time that a client waits for a reply"),
             (Tone::Idle, "period in which the keys expire"),
         ],
-        groups: results.lanes_by("jitter", title, lane),
+        groups: results.lanes_by(JITTER, title, lane),
     }
 }
 
@@ -125,7 +126,7 @@ fn lane(row: &Row) -> Option<Lane> {
         .find(|curve| curve.plot.title == LATENCY_CURVE)?;
     let round = median_round(row, LONGEST_WAIT)?;
     let points = curve.rounds.get(round)?;
-    let stall = rounded(*rounds(row, STALL).get(round)?);
+    let stall = rounded(*row.rounds(STALL).get(round)?);
     let during_expiry = points.iter().filter(|&&(seconds, _)| seconds >= 0.0);
     Some(Lane {
         name: backend_name(row),
@@ -133,7 +134,7 @@ fn lane(row: &Row) -> Option<Lane> {
         remark: format!("server CPU: {stall} ms"),
         segments: vec![Segment::new(
             0.0,
-            row.scenario.number_of("jitter"),
+            row.scenario.get(JITTER).as_secs_f64(),
             Tone::Idle,
         )],
         spikes: during_expiry
@@ -146,7 +147,7 @@ fn lane(row: &Row) -> Option<Lane> {
 /// The milliseconds of the tallest spike in the row's lane.
 fn longest_wait(row: &Row) -> Option<String> {
     let round = median_round(row, LONGEST_WAIT)?;
-    Some(rounded(rounds(row, LONGEST_WAIT)[round]))
+    Some(rounded(row.rounds(LONGEST_WAIT)[round]))
 }
 
 /// The longest wait of the row that `selector` describes, as the chart shows it.
@@ -159,7 +160,7 @@ fn charted_wait(results: &Results<'_>, selector: &str) -> Result<String> {
 
 /// Checks that an expiry storm stalls clients, and that jitter and ordered expiry help.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (_, jitter) = results.extremes("jitter")?;
+    let (_, jitter) = results.extremes(JITTER)?;
     let stall =
         |cycle: &str, jitter: &str| results.sample(&format!("{cycle} jitter={jitter}"), STALL);
     let storm = stall("sampled", "0")?;
@@ -193,7 +194,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
-    let (_, jitter) = results.extremes("jitter")?;
+    let (_, jitter) = results.extremes(JITTER)?;
     Ok(format!(
         "makes a client wait up to {} ms without jitter, and up to {} ms with it",
         charted_wait(results, "jitter=0")?,

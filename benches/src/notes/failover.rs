@@ -3,13 +3,14 @@
 use anyhow::Result;
 
 use super::demonstrations::failover;
-use super::results::{rounded, rounds};
+use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::failover::{
     AFTER_DETECTION, DETECTED, DOWNTIME, ELECTED, PROMOTED, SUSPECTED,
 };
+use crate::benchmarks::replication::sentinels::DOWN_AFTER;
 use crate::measure::{Interval, Stats};
-use crate::record::Row;
+use crate::record::{Metric, Row};
 use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -85,7 +86,7 @@ pub(super) static LESSON: Lesson = Lesson {
 };
 
 /// The metric at which each step ends, and the colour of the step.
-const STEPS: [(&str, Tone); 3] = [
+const STEPS: [(Metric, Tone); 3] = [
     (DETECTED, Tone::Idle),
     (ELECTED, Tone::Warning),
     (DOWNTIME, Tone::Normal),
@@ -93,7 +94,7 @@ const STEPS: [(&str, Tone); 3] = [
 
 fn timeline(results: &Results<'_>) -> Lanes {
     let title = |row: &Row| {
-        let seconds = row.scenario.number_of("down-after") / 1e3;
+        let seconds = f64::from(row.scenario.get(DOWN_AFTER)) / 1e3;
         format!("Timeout of {seconds} s")
     };
     Lanes {
@@ -104,14 +105,14 @@ fn timeline(results: &Results<'_>) -> Lanes {
             (Tone::Warning, "electing a leader"),
             (Tone::Normal, "promoting a replica, until the first write"),
         ],
-        groups: results.lanes_by("down-after", title, lane),
+        groups: results.lanes_by(DOWN_AFTER, title, lane),
     }
 }
 
 /// The median time from the metric `from` to the metric `to`. The difference of their medians would mostly show the
 /// noise of the first step.
-fn median_between(row: &Row, from: &str, to: &str) -> f64 {
-    let pairs = rounds(row, from).iter().zip(rounds(row, to));
+fn median_between(row: &Row, from: Metric, to: Metric) -> f64 {
+    let pairs = row.rounds(from).iter().zip(row.rounds(to));
     Stats::of(pairs.map(|(from, to)| to - from)).median
 }
 
@@ -119,7 +120,7 @@ fn lane(row: &Row) -> Option<Lane> {
     if row.invalid.is_some() {
         return None;
     }
-    let mut end = row.value_of(DETECTED)? / 1e3;
+    let mut end = row.get(DETECTED)? / 1e3;
     let mut segments = vec![Segment::new(0.0, end, STEPS[0].1)];
     for pair in STEPS.windows(2) {
         let ((from, _), (to, tone)) = (pair[0], pair[1]);
@@ -128,7 +129,7 @@ fn lane(row: &Row) -> Option<Lane> {
         segments.push(Segment::new(start, end, tone));
     }
 
-    let interval = Interval::of_median(rounds(row, DOWNTIME));
+    let interval = Interval::of_median(row.rounds(DOWNTIME));
     Some(Lane {
         name: server_name(row),
         outcome: format!(
@@ -143,7 +144,7 @@ fn lane(row: &Row) -> Option<Lane> {
 
 /// The downtime with the longest timeout, and how much of it came after the sentinels had agreed.
 fn downtime(results: &Results<'_>) -> Result<String> {
-    let (_, long) = results.extremes("down-after")?;
+    let (_, long) = results.extremes(DOWN_AFTER)?;
     let selector = format!("down-after={long}");
     let total = results.sample(&selector, DOWNTIME)?.median();
     let row = results.selected(&selector).next();
@@ -157,7 +158,7 @@ fn downtime(results: &Results<'_>) -> Result<String> {
 
 /// Checks that the detection of the failure takes most of the downtime.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (short, long) = results.extremes("down-after")?;
+    let (short, long) = results.extremes(DOWN_AFTER)?;
     let sample = |after: &str, metric| results.sample(&format!("down-after={after}"), metric);
     let (quick, slow) = (sample(short, DOWNTIME)?, sample(long, DOWNTIME)?);
     let (quickly_detected, detected) = (sample(short, DETECTED)?, sample(long, DETECTED)?);

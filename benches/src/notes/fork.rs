@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::peers::backend_name;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Results, Sizing, Verdict};
+use crate::benchmarks::common::RATE;
 use crate::benchmarks::persistence::snapshots::{
     DURATION, EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN,
 };
@@ -91,17 +92,17 @@ const LITTLE_PERCENT: f64 = 10.0;
 
 /// Checks that the extra memory of a forked snapshot grows with the write rate.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (_, most) = results.extremes("rate")?;
+    let (_, most) = results.extremes(RATE)?;
     let sample =
         |method: &str, rate: &str, metric| results.sample(&format!("{method} rate={rate}"), metric);
     let quiet = sample("fork", "0", EXTRA_PERCENT)?;
     let busy = sample("fork", most, EXTRA_PERCENT)?;
     let rates = results.selected("fork").map(|row| &row.scenario);
-    let rates = rates.filter(|scenario| scenario.number_of("rate") > 0.0);
-    let lowest = rates.min_by_key(|scenario| scenario.u32_of("rate"));
+    let rates = rates.filter(|scenario| scenario.get(RATE) > 0);
+    let lowest = rates.min_by_key(|scenario| scenario.get(RATE));
     let calm = sample(
         "fork",
-        lowest.map_or(most, |scenario| scenario.text_of("rate")),
+        lowest.map_or(most, |scenario| scenario.text(RATE)),
         EXTRA_PERCENT,
     )?;
 
@@ -124,7 +125,7 @@ fn peer_result(results: &Results<'_>) -> Result<String> {
 
 /// Describes the extra memory of the rows that `method` selects, in the chart's unit and as a share of the base.
 fn extra_memory(results: &Results<'_>, method: &str) -> Result<String> {
-    let (_, most) = results.extremes("rate")?;
+    let (_, most) = results.extremes(RATE)?;
     let sample = |rate: &str, metric| results.sample(&format!("{method} rate={rate}"), metric);
     let (quiet_mb, quiet_percent) = (sample("0", EXTRA_MB)?, sample("0", EXTRA_PERCENT)?);
     let (busy_mb, busy_percent) = (sample(most, EXTRA_MB)?, sample(most, EXTRA_PERCENT)?);

@@ -102,11 +102,11 @@ const CHEAP: f64 = 1.25;
 
 fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
     let mode = row.system.rsplit(['-', ' ']).next()?;
-    let group = match results.selected(mode).find_map(|row| row.value_of(LOST)) {
+    let group = match results.selected(mode).find_map(|row| row.get(LOST)) {
         Some(lost) => format!("{mode}: {} writes lost", rounded(lost)),
         None => mode.to_owned(),
     };
-    row.value_of(SET_THROUGHPUT)?;
+    row.get(SET_THROUGHPUT)?;
     let bar = server_name(row);
     Some(Place { group, bar })
 }

@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Listing, Peers, Results, Verdict};
 use crate::benchmarks::replication::lock::{
-    FIRST_PAUSES, GET_DEL, SCRIPT, SECOND_WORKS, TWO_HOLDERS, WRONG, WRONG_DELETE,
+    FIRST_PAUSES, GET_DEL, PAUSE, SCRIPT, SECOND_WORKS, TTL, TWO_HOLDERS, WRONG, WRONG_DELETE,
 };
 use crate::record::row::Span;
 use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
@@ -96,15 +96,15 @@ return 0";
 /// One recorded race for each kind of release, with the longest pause.
 fn timeline(results: &Results<'_>) -> Lanes {
     let group = |(release, title): (&str, &str)| {
-        let (_, longest) = results.extremes("pause").ok()?;
+        let (_, longest) = results.extremes(PAUSE).ok()?;
         let selector = format!("{release} pause={longest}");
         let row = results
             .selected(&selector)
             .find(|row| row.kind != Kind::Peer)?;
-        let wrong = rounded(row.value_of(WRONG)?);
+        let wrong = rounded(row.get(WRONG)?);
         Some(LaneGroup {
             title: format!("{title}: {wrong} % of the holders delete another client's lock"),
-            lanes: lanes_of(row.episodes.first()?, row.scenario.number_of("ttl"))?,
+            lanes: lanes_of(row.episodes.first()?, row.scenario.get(TTL).into())?,
         })
     };
     let releases = [(GET_DEL, "GET, then DEL"), (SCRIPT, "Script")];
@@ -124,7 +124,17 @@ fn timeline(results: &Results<'_>) -> Lanes {
 /// The lanes of both clients, and between them the contents of the lock, whose TTL is `ttl` milliseconds.
 fn lanes_of(race: &[Span], ttl: f64) -> Option<Vec<Lane>> {
     let span = |text: &str| race.iter().find(|span| span.text == text);
-    let (pause, second) = (span(FIRST_PAUSES)?, span(SECOND_WORKS)?);
+    // The times count from when A read its reply. If its thread had to wait for a core, it had held the lock for longer.
+    let late = (ttl - span(SECOND_WORKS)?.from).max(0.0);
+    let since_locked = |span: &Span| Span {
+        from: span.from + late,
+        to: span.to + late,
+        ..span.clone()
+    };
+    let (pause, second) = (
+        since_locked(span(FIRST_PAUSES)?),
+        since_locked(span(SECOND_WORKS)?),
+    );
     let lane = |name: &str, outcome: &str, segments| Lane {
         name: name.to_owned(),
         outcome: outcome.to_owned(),
@@ -136,8 +146,7 @@ fn lanes_of(race: &[Span], ttl: f64) -> Option<Vec<Lane>> {
         Segment::new(0.0, pause.from, Tone::Normal).labelled("works, then GET"),
         Segment::new(pause.from, pause.to, Tone::Warning).labelled("pauses"),
     ];
-    let first_token = Segment::new(0.0, ttl.min(second.from), Tone::Normal)
-        .labelled("A's token, until it expires");
+    let first_token = Segment::new(0.0, ttl, Tone::Normal).labelled("A's token, until it expires");
     let held_until = |end| Segment::new(second.from, end, Tone::Good);
 
     Some(if span(WRONG_DELETE).is_some() {
@@ -172,13 +181,13 @@ fn lanes_of(race: &[Span], ttl: f64) -> Option<Vec<Lane>> {
 
 /// Checks that GET and DEL delete the locks of other clients, and that the script never does.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (_, longest) = results.extremes("pause")?;
+    let (_, longest) = results.extremes(PAUSE)?;
     let sample =
         |release, pause: &str, metric| results.sample(&format!("{release} pause={pause}"), metric);
     let two_steps = sample(GET_DEL, longest, WRONG)?;
     let mut script = 0.0_f64;
     for row in results.0 {
-        script = script.max(sample(SCRIPT, row.scenario.text_of("pause"), WRONG)?.max());
+        script = script.max(sample(SCRIPT, row.scenario.text(PAUSE), WRONG)?.max());
     }
 
     let checks = [
@@ -201,7 +210,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
-    let (_, longest) = results.extremes("pause")?;
+    let (_, longest) = results.extremes(PAUSE)?;
     let wrong = |release| results.sample(&format!("{release} pause={longest}"), WRONG);
     Ok(format!(
         "has {} % with `GET` and `DEL`, and {} % with the script",
@@ -233,5 +242,21 @@ mod tests {
         assert_eq!(support(25.0, 0.0), Support::Confirmed);
         assert_eq!(support(25.0, 0.01), Support::Partly);
         assert_eq!(support(0.0, 0.01), Support::NotConfirmed);
+    }
+
+    #[test]
+    fn lock_lasts_its_ttl_even_if_its_holder_has_learned_of_it_late() {
+        let race =
+            [(FIRST_PAUSES, 3.0, 7.0), (SECOND_WORKS, 4.0, 13.0)].map(|(text, from, to)| Span {
+                lane: String::new(),
+                text: text.to_owned(),
+                from,
+                to,
+            });
+        let expected = [
+            Segment::new(0.0, 10.0, Tone::Normal).labelled("A's token, until it expires"),
+            Segment::new(10.0, 19.0, Tone::Good).labelled("B's token"),
+        ];
+        assert_eq!(lanes_of(&race, 10.0).unwrap()[1].segments, expected);
     }
 }

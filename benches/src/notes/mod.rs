@@ -20,7 +20,7 @@ mod recovery;
 mod results;
 
 use crate::parameters::rounded_down;
-use crate::record::Row;
+use crate::record::{Metric, Row};
 use crate::report::timeline::Lanes;
 
 pub(crate) use self::demonstrations::{Demonstration, perform_all};
@@ -83,7 +83,7 @@ pub(crate) struct Lesson {
     pub(crate) seconds: f64,
     pub(crate) figure: Figure,
     /// The metrics in the folded tables.
-    pub(crate) table: &'static [&'static str],
+    pub(crate) table: &'static [Metric],
     /// Judges the rows of Dovetail. An error says which measurement is missing, invalid or too short for a verdict.
     pub(crate) verdict: fn(&Results<'_>) -> anyhow::Result<Verdict>,
     /// Sums up the rows of one other server, as a sentence without its subject and its full stop.
@@ -105,7 +105,7 @@ pub(crate) struct Sizing {
     /// The parameters that reduce the lesson's command to one row.
     pub(crate) case: &'static str,
     /// A time that grows in proportion to the keys.
-    pub(crate) metric: &'static str,
+    pub(crate) metric: Metric,
     /// The value that it must reach.
     pub(crate) least: f64,
 }
@@ -135,8 +135,7 @@ pub(crate) struct Listing {
 pub(crate) enum Figure {
     /// A metric against a numeric parameter. Each system, in each combination of the other parameters, is a line.
     Lines {
-        /// The label of the metric.
-        metric: &'static str,
+        metric: Metric,
         /// The parameter on the horizontal axis, and the title of that axis with its unit.
         x: (&'static str, &'static str),
         y_title: &'static str,
@@ -150,8 +149,7 @@ pub(crate) enum Figure {
     },
     /// Groups of bars.
     Bars {
-        /// The label of the metric.
-        metric: &'static str,
+        metric: Metric,
         /// The quantity that the bars show, with its unit.
         title: &'static str,
         /// Where a row appears; `None` leaves it to the tables.
@@ -211,14 +209,14 @@ pub(crate) fn lesson(name: &str) -> Option<&'static Lesson> {
 
 /// Makes a row of Dovetail whose rounds lie within 5 % of `value`, for the tests of verdicts.
 #[cfg(test)]
-fn steady_row(scenario: &str, system: &str, metric: &str, value: f64) -> Row {
+fn steady_row(scenario: &str, system: &str, metric: Metric, value: f64) -> Row {
     let values = [0.95, 0.98, 1.0, 1.0, 1.02, 1.05].map(|factor| factor * value);
     crate::record::row::row(scenario, system, metric, &values)
 }
 
 /// Like [`steady_row`], with several metrics.
 #[cfg(test)]
-fn steady_metrics(scenario: &str, system: &str, metrics: &[(&str, f64)]) -> Row {
+fn steady_metrics(scenario: &str, system: &str, metrics: &[(Metric, f64)]) -> Row {
     let mut row = crate::record::row::row(scenario, system, "", &[]);
     for &(metric, value) in metrics {
         row.metrics

@@ -4,7 +4,8 @@ use anyhow::Result;
 
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
-use crate::benchmarks::requests::{CPU, THROUGHPUT};
+use crate::benchmarks::common::PIPELINE;
+use crate::benchmarks::requests::{CPU, RTT, THROUGHPUT};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pipelining",
@@ -81,8 +82,8 @@ pub(super) static LESSON: Lesson = Lesson {
 
 /// Checks that the round trip limits a client, and that a pipeline multiplies its throughput.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (near, far) = results.extremes("rtt")?;
-    let (_, deepest) = results.extremes("pipeline")?;
+    let (near, far) = results.extremes(RTT)?;
+    let (_, deepest) = results.extremes(PIPELINE)?;
     let rate =
         |rtt: &str, depth: &str| results.sample(&format!("rtt={rtt} pipeline={depth}"), THROUGHPUT);
     let single = rate(far, "1")?;
@@ -110,8 +111,8 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
-    let (_, far) = results.extremes("rtt")?;
-    let (_, deepest) = results.extremes("pipeline")?;
+    let (_, far) = results.extremes(RTT)?;
+    let (_, deepest) = results.extremes(PIPELINE)?;
     let rate = |depth: &str| -> Result<String> {
         let thousands = results.sample(&format!("rtt={far} pipeline={depth}"), THROUGHPUT)?;
         Ok(rounded(1e3 * thousands.median()))

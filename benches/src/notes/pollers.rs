@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::peers::backend_name;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict};
-use crate::benchmarks::requests::CPU;
+use crate::benchmarks::requests::{CPU, IDLE};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pollers",
@@ -85,7 +85,7 @@ const FLAT: f64 = 1.5;
 
 /// Checks that idle connections slow down select and poll, but not epoll and io_uring.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let (few, many) = results.extremes("idle")?;
+    let (few, many) = results.extremes(IDLE)?;
     let cpu = |poller: &str, idle: &str| results.sample(&format!("{poller} idle={idle}"), CPU);
     let poll = cpu("poll", many)?;
     let epoll = cpu("epoll", many)?;
@@ -123,7 +123,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
-    let (few, many) = results.extremes("idle")?;
+    let (few, many) = results.extremes(IDLE)?;
     let cpu = |idle: &str| results.sample(&format!("idle={idle}"), CPU);
     Ok(format!(
         "needs {} microseconds with {few} idle connection and {} with {many}",
@@ -151,7 +151,7 @@ mod tests {
             }
         }
         if scanning > 0.0 {
-            rows.retain(|row| row.system != "select" || row.scenario.text_of("idle") != "5000");
+            rows.retain(|row| row.system != "select" || row.scenario.text(IDLE) != "5000");
         }
         verdict(&Results(&rows)).unwrap().support
     }

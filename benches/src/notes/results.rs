@@ -5,7 +5,8 @@ use std::fmt;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::measure::{MIN_ROUNDS, Ratio, Stats};
-use crate::record::{Row, distinct};
+use crate::parameters::{Parameter, number};
+use crate::record::{Metric, Row, distinct};
 use crate::report::thousands;
 use crate::report::timeline::{Lane, LaneGroup};
 
@@ -28,13 +29,13 @@ impl<'a> Results<'a> {
     /// The metric of the first row that `selector` describes.
     ///
     /// Fails if there is no such row, if it is invalid, or if it has too few rounds for a verdict.
-    pub(crate) fn sample(&self, selector: &str, metric: &str) -> Result<Sample<'a>> {
+    pub(crate) fn sample(&self, selector: &str, metric: Metric) -> Result<Sample<'a>> {
         let row = self.selected(selector).next();
         let row = row.with_context(|| format!("'{selector}' was not measured"))?;
         if let Some(reason) = &row.invalid {
             bail!("'{selector}' is invalid: {reason}");
         }
-        let found = row.metrics.iter().find(|one| one.label == metric);
+        let found = row.series(metric);
         let found = found.with_context(|| format!("'{selector}' has no '{metric}'"))?;
         ensure!(
             found.values.len() >= MIN_ROUNDS,
@@ -44,9 +45,9 @@ impl<'a> Results<'a> {
     }
 
     /// The lanes of a timeline: a group for each value of `param`, whose `title` is made from its first row.
-    pub(crate) fn lanes_by(
+    pub(crate) fn lanes_by<T>(
         self,
-        param: &str,
+        param: Parameter<T>,
         title: fn(&Row) -> String,
         lane: fn(&Row) -> Option<Lane>,
     ) -> Vec<LaneGroup> {
@@ -54,41 +55,32 @@ impl<'a> Results<'a> {
             let rows = || {
                 self.0
                     .iter()
-                    .filter(|row| row.scenario.text_of(param) == value)
+                    .filter(|row| row.scenario.text(param) == value)
             };
             Some(LaneGroup {
                 title: title(rows().next()?),
                 lanes: rows().filter_map(lane).collect(),
             })
         };
-        let values = distinct(self.0.iter().map(|row| row.scenario.text_of(param)));
+        let values = distinct(self.0.iter().map(|row| row.scenario.text(param)));
         values.into_iter().filter_map(group).collect()
     }
 
     /// The smallest and the largest value of a numeric parameter, as they are written in a selector.
-    pub(crate) fn extremes(&self, param: &str) -> Result<(&'a str, &'a str)> {
-        let rows = || {
-            self.0
-                .iter()
-                .filter(|row| row.scenario.given(param).is_some())
-        };
-        let value = |row: &Row| row.scenario.number_of(param);
-        let order = |one: &&Row, other: &&Row| value(one).total_cmp(&value(other));
-        let ends = rows().min_by(order).zip(rows().max_by(order));
-        let (least, most) = ends.with_context(|| format!("no row has the parameter '{param}'"))?;
-        Ok((least.scenario.text_of(param), most.scenario.text_of(param)))
+    pub(crate) fn extremes<T>(&self, param: Parameter<T>) -> Result<(&'a str, &'a str)> {
+        let texts = self.0.iter().map(|row| row.scenario.text(param));
+        let values = texts.filter_map(|text| Some((number(text)?, text)));
+        let order = |one: &(f64, &str), other: &(f64, &str)| one.0.total_cmp(&other.0);
+        let ends = values.clone().min_by(order).zip(values.max_by(order));
+        let (least, most) =
+            ends.with_context(|| format!("no row has the parameter '{}'", param.name))?;
+        Ok((least.1, most.1))
     }
 }
 
-/// The values of a metric in each round; empty if the row does not have it.
-pub(super) fn rounds<'a>(row: &'a Row, metric: &str) -> &'a [f64] {
-    let found = row.metrics.iter().find(|one| one.label == metric);
-    found.map_or(&[], |metric| &metric.values)
-}
-
 /// The index of the round in which `metric` had its median. Timelines show that round.
-pub(super) fn median_round(row: &Row, metric: &str) -> Option<usize> {
-    let values = rounds(row, metric);
+pub(super) fn median_round(row: &Row, metric: Metric) -> Option<usize> {
+    let values = row.rounds(metric);
     let mut order = Vec::from_iter(0..values.len());
     order.sort_by(|&one, &other| values[one].total_cmp(&values[other]));
     order.get(order.len() / 2).copied()
@@ -141,19 +133,22 @@ impl fmt::Display for Sample<'_> {
 mod tests {
     use super::*;
     use crate::notes::steady_row;
+    use crate::record::Unit;
     use crate::record::row::row;
+
+    const US: Metric = Metric::lower_is_better("us", Unit::Number);
 
     #[test]
     fn selector_takes_whole_words_and_refuses_rows_that_prove_nothing() {
         let mut rows = [
-            steady_row("idle=5k", "dovetail-epoll", "us", 1.0),
-            steady_row("idle=5k", "dovetail-poll", "us", 2000.0),
-            steady_row("idle=10", "dovetail-poll", "us", 3.0),
-            row("idle=10", "dovetail-select", "us", &[1.0]),
+            steady_row("idle=5k", "dovetail-epoll", US, 1.0),
+            steady_row("idle=5k", "dovetail-poll", US, 2000.0),
+            steady_row("idle=10", "dovetail-poll", US, 3.0),
+            row("idle=10", "dovetail-select", US, &[1.0]),
         ];
         rows[2].invalidate("errors");
         let results = Results(&rows);
-        let text = |selector| match results.sample(selector, "us") {
+        let text = |selector| match results.sample(selector, US) {
             Ok(sample) => sample.to_string(),
             Err(error) => error.to_string(),
         };
@@ -161,7 +156,10 @@ mod tests {
         assert_eq!(text("poll idle=10"), "'poll idle=10' is invalid: errors");
         assert_eq!(text("select"), "it needs at least 5 rounds");
         assert_eq!(text("kqueue"), "'kqueue' was not measured");
-        assert_eq!(results.extremes("idle").unwrap(), ("10", "5k"));
+        assert_eq!(
+            results.extremes(crate::benchmarks::requests::IDLE).unwrap(),
+            ("10", "5k")
+        );
     }
 
     #[test]

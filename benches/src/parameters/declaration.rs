@@ -106,6 +106,10 @@ impl<T: Value> Parameter<T> {
             T::IS_OPTIONAL || !default.is_empty(),
             "a default is missing"
         );
+        Self::declared(name, default, help)
+    }
+
+    const fn declared(name: &'static str, default: &'static str, help: &'static str) -> Self {
         Self {
             name,
             default,
@@ -146,42 +150,12 @@ impl Parameter<bool> {
     }
 }
 
-impl Parameter {
-    pub(crate) const fn text(
-        name: &'static str,
-        default: &'static str,
-        help: &'static str,
-    ) -> Self {
-        Self {
-            name,
-            default,
-            help,
-            role: Role::Rows,
-            replaces: "",
-            placeholder: "",
-            only: Only::Always,
-            values: Values::Text,
-            value_type: PhantomData,
-        }
-    }
-
-    /// A parameter whose values are whole numbers above 0.
-    pub(crate) const fn integer(
-        name: &'static str,
-        default: &'static str,
-        help: &'static str,
-    ) -> Self {
-        Self {
-            values: Values::Integer(1.0, u32::MAX as f64),
-            ..Self::text(name, default, help)
-        }
-    }
-
-    /// A parameter without a default whose values are parts of something. See [`Scenario::part_of`].
+impl Parameter<Option<&str>> {
+    /// A parameter without a default whose values are parts of something: counts, percentages or times.
     pub(crate) const fn count_or_percent(name: &'static str, help: &'static str) -> Self {
         Self {
             values: Values::CountOrPercent,
-            ..Self::text(name, "", help)
+            ..Self::new(name, "", help)
         }
     }
 
@@ -189,12 +163,19 @@ impl Parameter {
     pub(crate) const fn patterns(name: &'static str, help: &'static str) -> Self {
         Self {
             values: Values::Patterns,
-            ..Self::text(name, "", help).with_role(Role::Setting)
+            ..Self::new(name, "", help).with_role(Role::Setting)
         }
     }
+}
 
-    pub(crate) const fn old_switch(name: &'static str, help: &'static str) -> Self {
-        Parameter::switch(name, help).untyped()
+impl Parameter<&str> {
+    /// A parameter whose values the benchmark uses together. See [`Role::List`].
+    pub(crate) const fn list(
+        name: &'static str,
+        default: &'static str,
+        help: &'static str,
+    ) -> Self {
+        Self::declared(name, default, help).with_role(Role::List)
     }
 }
 
@@ -288,9 +269,10 @@ impl<T> Parameter<T> {
         Self { role, ..self }
     }
 
-    /// Makes this parameter an alternative to `replaces`: giving it drops the default values of that one.
-    pub(crate) const fn instead_of(self, replaces: &'static str) -> Self {
-        Self { replaces, ..self }
+    /// Makes this parameter an alternative to `other`: giving it drops the default values of that one.
+    pub(crate) const fn instead_of<U>(mut self, other: Parameter<U>) -> Self {
+        self.replaces = other.name;
+        self
     }
 
     /// Keeps the value out of the results.

@@ -131,6 +131,8 @@ pub(crate) fn scenario(text: &str) -> Scenario {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -146,7 +148,7 @@ mod tests {
         let checked = |param: Parameter, list: &'static str| {
             param.checked(&param.with_default(list).default_values())
         };
-        let keys = Parameter::integer("keys", "", "");
+        let keys = Parameter::<u32>::new("keys", "1", "").untyped();
         assert_eq!(
             checked(keys, "5000000,5M,1.1k,1024").unwrap(),
             ["5M", "1100", "1024"]
@@ -159,7 +161,7 @@ mod tests {
 
     #[test]
     fn ranges_are_checked_and_have_one_spelling() {
-        let bytes = Parameter::integer("bytes", "", "").ranges_within(0.0, 1e6);
+        let bytes = Parameter::<&str>::new("bytes", "1", "").ranges_within(0.0, 1e6);
         let values = owned(&["100..4000", "0.1k..4k", "7..7", "16"]);
         assert_eq!(bytes.checked(&values).unwrap(), ["100..4k", "7", "16"]);
 
@@ -175,13 +177,48 @@ mod tests {
     fn range_is_named_in_tables_and_sentences() {
         let scenario = scenario("workload=../set bytes=100..4k");
         assert_eq!(scenario.short_name(), "../set, bytes 100..4k");
-        assert_eq!(scenario.in_words("bytes"), "100 to 4k");
+        let bytes = Parameter::<&str>::new("bytes", "1", "");
+        assert_eq!(scenario.in_words(bytes), "100 to 4k");
+    }
+
+    #[test]
+    fn only_amounts_are_named_after_their_parameter() {
+        let scenario = scenario("policy=2q a=1% b=64mb c=2tb d=5k trace=5.csv");
+        assert_eq!(
+            scenario.short_name(),
+            "2q, a 1%, b 64mb, c 2tb, d 5k, 5.csv"
+        );
+    }
+
+    #[test]
+    fn parameter_is_read_as_its_type() {
+        let scenario = scenario("a=1.5 b=20G c=yes");
+        let seconds = Parameter::<Duration>::new("a", "1", "");
+        let millis = Parameter::<Option<Millis>>::new("a", "", "");
+        assert_eq!(scenario.get(seconds), Duration::from_millis(1500));
+        assert_eq!(scenario.get(millis), Some(Duration::from_micros(1500)));
+        assert_eq!(
+            scenario.get(Parameter::<u64>::new("b", "1", "")),
+            20_000_000_000
+        );
+        assert!(scenario.get(Parameter::switch("c", "")));
+    }
+
+    #[test]
+    fn missing_parameter_is_absent_or_has_its_default() {
+        let scenario = Scenario::default();
+        assert_eq!(scenario.get(Parameter::<u32>::new("a", "2k,3k", "")), 2000);
+        assert_eq!(
+            scenario.get(Parameter::<Option<u32>>::new("a", "2k", "")),
+            None
+        );
+        assert!(!scenario.get(Parameter::switch("a", "")));
     }
 
     #[test]
     fn only_percentages_take_a_percent_sign() {
         let values = owned(&["10%", "10", "0.5%"]);
-        let share = Parameter::text("share", "", "");
+        let share = Parameter::<f64>::new("share", "1", "");
         assert_eq!(
             share.percent_within(0.1, 100.0).checked(&values).unwrap(),
             ["10", "0.5"]

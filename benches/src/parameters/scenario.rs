@@ -1,12 +1,11 @@
 //! A scenario: one value of each parameter, as in one row of results.
 
 use std::fmt;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Parameter, RANGE, Value, number, range, rounded_down};
-use crate::benchmarks::miss_ratio::{CACHE, CacheSize};
+use super::{Parameter, RANGE, Value, number, range};
+
 use crate::escape::shell_line;
 
 /// The parameters of one measurement, each with one validated value.
@@ -30,20 +29,25 @@ impl Scenario {
         self.given(param.name).is_some()
     }
 
-    /// The value of the parameter `param`, if the scenario has it.
+    /// The value of a parameter as it is written; empty if the scenario lacks it.
+    pub(crate) fn text<T>(&self, param: Parameter<T>) -> &str {
+        self.given(param.name).unwrap_or_default()
+    }
+
+    /// The value of a parameter for a sentence, in which a range reads `100 to 4k`.
+    pub(crate) fn in_words<T>(&self, param: Parameter<T>) -> String {
+        self.text(param).replace(RANGE, " to ")
+    }
+
+    /// The text of a parameter whose name comes from the results or from the user.
     pub(crate) fn given(&self, param: &str) -> Option<&str> {
         let found = self.0.iter().find(|(known, _)| known == param);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The value of the parameter `param`; empty if there is none.
-    pub(crate) fn text_of(&self, param: &str) -> &str {
-        self.given(param).unwrap_or_default()
-    }
-
-    /// The value of the parameter `param` for a sentence, in which a range reads `100 to 4k`.
-    pub(crate) fn in_words(&self, param: &str) -> String {
-        self.text_of(param).replace(RANGE, " to ")
+    /// Like [`Self::given`], for a parameter that is a number.
+    pub(crate) fn number(&self, param: &str) -> Option<f64> {
+        number(self.given(param)?)
     }
 
     /// Changes the value of the parameter `param`, if the scenario has it.
@@ -53,54 +57,29 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn number_of(&self, param: &str) -> f64 {
-        number(self.text_of(param)).unwrap_or(0.0)
-    }
-
-    pub(crate) fn u32_of(&self, param: &str) -> u32 {
-        rounded_down(self.number_of(param))
-    }
-
-    pub(crate) fn usize_of(&self, param: &str) -> usize {
-        self.u32_of(param) as usize
-    }
-
-    /// The value of the parameter `param`, which is a count or a percentage of `total`.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the cast saturates"
-    )]
-    pub(crate) fn part_of(&self, param: &str, total: u64) -> u64 {
-        let part = match self.text_of(param).strip_suffix('%').and_then(number) {
-            Some(percent) => total as f64 * percent / 100.0,
-            None => self.number_of(param),
-        };
-        part as u64
-    }
-
-    /// The value of the parameter `param`, which is in seconds, as a duration.
-    pub(crate) fn duration_of(&self, param: &str) -> Duration {
-        Duration::from_secs_f64(self.number_of(param))
-    }
-
     /// A copy with only the parameters that `keep` selects.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
         let kept = self.0.iter().filter(|(param, _)| keep(param));
         Self(kept.cloned().collect())
     }
 
-    /// A name for a table, such as `get, clients 16`. Only numbers, ranges and cache sizes are preceded by the name
-    /// of their parameter.
+    /// A name for a table, such as `get, clients 16`. Only amounts are preceded by the name of their parameter.
     pub(crate) fn short_name(&self) -> String {
-        let texts = self.0.iter().map(|(param, value)| match number(value) {
-            Some(_) => format!("{param} {value}"),
-            None if range(value).is_some() => format!("{param} {value}"),
-            None if param == CACHE && CacheSize::parse(value).is_ok() => format!("{param} {value}"),
-            None => value.clone(),
+        let texts = self.0.iter().map(|(param, value)| {
+            if is_amount(value) {
+                format!("{param} {value}")
+            } else {
+                value.clone()
+            }
         });
         texts.collect::<Vec<_>>().join(", ")
     }
+}
+
+/// Whether a value is a number, a range, a percentage or a size such as `64mb`.
+fn is_amount(value: &str) -> bool {
+    let digits = value.trim_end_matches("tb").trim_end_matches(['%', 'b']);
+    number(digits).is_some() || range(value).is_some()
 }
 
 impl From<Vec<String>> for Scenario {

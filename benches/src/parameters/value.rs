@@ -56,6 +56,7 @@ impl Value for &str {
 impl Value for bool {
     type Read<'a> = Self;
     const VALUES: Values = Values::OneOf(|| vec!["yes", "no"]);
+    #[expect(clippy::use_self, reason = "it is a `bool` for every type")]
     const IS_OPTIONAL: bool = true;
 
     fn parse(text: &str) -> Option<Self> {

@@ -3,6 +3,9 @@
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
+/// The start of a remark on a trace that a sweep has left out.
+pub(crate) const SKIPPED: &str = "skipped ";
+
 /// What a reader must know about a sweep that was split or interrupted. It is empty for other results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {

@@ -16,8 +16,8 @@ pub(crate) struct Metric<Name = &'static str> {
     label: Option<&'static str>,
 }
 
-impl Metric {
-    const fn new(name: &'static str, unit: Unit, kind: MetricKind) -> Self {
+impl<Name> Metric<Name> {
+    const fn new(name: Name, unit: Unit, kind: MetricKind) -> Self {
         Self {
             name,
             unit,
@@ -28,27 +28,27 @@ impl Metric {
     }
 
     /// A cost, by which the systems are ranked.
-    pub(crate) const fn lower_is_better(name: &'static str, unit: Unit) -> Self {
+    pub(crate) const fn lower_is_better(name: Name, unit: Unit) -> Self {
         Self::new(name, unit, MetricKind::LowerIsBetter)
     }
 
     /// A rate or a share, by which the systems are ranked.
-    pub(crate) const fn higher_is_better(name: &'static str, unit: Unit) -> Self {
+    pub(crate) const fn higher_is_better(name: Name, unit: Unit) -> Self {
         Self::new(name, unit, MetricKind::HigherIsBetter)
     }
 
     /// A column in the table of details, with the median of all rounds.
-    pub(crate) const fn detail(name: &'static str, unit: Unit) -> Self {
+    pub(crate) const fn detail(name: Name, unit: Unit) -> Self {
         Self::new(name, unit, MetricKind::Median)
     }
 
     /// A column in the table of details, with the highest value of all rounds.
-    pub(crate) const fn highest(name: &'static str, unit: Unit) -> Self {
+    pub(crate) const fn highest(name: Name, unit: Unit) -> Self {
         Self::new(name, unit, MetricKind::Highest)
     }
 
     /// A column in the table of details, with the sum of all rounds.
-    pub(crate) const fn total(name: &'static str, unit: Unit) -> Self {
+    pub(crate) const fn total(name: Name, unit: Unit) -> Self {
         Self::new(name, unit, MetricKind::Sum)
     }
 
@@ -141,6 +141,29 @@ impl Unit {
             Self::MegabytesPerSecond => "MB/s",
         }
     }
+
+    pub(crate) const fn is_time(self) -> bool {
+        matches!(
+            self,
+            Self::Nanos | Self::Micros | Self::Millis | Self::Seconds
+        )
+    }
+
+    /// The unit in a label of older results, which do not store it: a word such as `us`, or the start of `us/key`.
+    pub(super) fn in_label(label: &str) -> Self {
+        #[rustfmt::skip]
+        const UNITS: [Unit; 11] = [
+            Unit::KiloOpsPerSecond, Unit::MegabytesPerSecond, Unit::Thousands, Unit::Percent, Unit::Nanos, Unit::Micros,
+            Unit::Millis, Unit::Seconds, Unit::Bytes, Unit::Megabytes, Unit::Gigabytes,
+        ];
+        let words = format!(" {label} ");
+        let is_named = |unit: &Self| {
+            [' ', '/']
+                .iter()
+                .any(|end| words.contains(&format!(" {}{end}", unit.symbol())))
+        };
+        UNITS.into_iter().find(is_named).unwrap_or(Self::Number)
+    }
 }
 
 /// The scale of an axis.
@@ -205,5 +228,20 @@ mod tests {
             assert!(!metric.has_label(&format!("{label}s")));
         }
         assert_eq!(per_key.named("main thread").label(), "main thread us");
+    }
+
+    #[test]
+    fn older_labels_give_their_units() {
+        for (label, unit) in [
+            ("p99 latency, us", Unit::Micros),
+            ("CPU us/key", Unit::Micros),
+            ("ns over random", Unit::Nanos),
+            ("throughput, k ops/s", Unit::KiloOpsPerSecond),
+            ("miss ratio, % of FIFO", Unit::Percent),
+            ("fsyncs/s", Unit::Number),
+            ("max steps", Unit::Number),
+        ] {
+            assert_eq!(Unit::in_label(label), unit, "{label}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The results of a run as `--json` writes them, and the rules for merging several runs into one table.
 
 mod coverage;
+mod histogram;
 pub(crate) mod journal;
 mod metric;
 pub(crate) mod over_time;
@@ -14,19 +15,20 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::coverage::{Coverage, Shards};
+pub(crate) use self::coverage::{Coverage, SKIPPED, Shards};
+pub(crate) use self::histogram::StoredHistogram;
 pub(crate) use self::metric::{Metric, MetricKind, Scale, Unit};
 pub(crate) use self::over_time::ReplyLog;
 pub(crate) use self::row::{Curve, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;
-use crate::benchmarks::eviction::RecordedKeys;
-use crate::benchmarks::miss_ratio::{self, CACHE, CPU, CPU_OVER_RANDOM};
+use crate::benchmarks;
 use crate::escape::shell_line;
 use crate::load::recorded::Directives;
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, texts_of};
 use crate::report::{read_text, write_text};
+use crate::round::Benchmark;
 use crate::server::SystemVersion;
 use crate::trace::TraceStats;
 use crate::version;
@@ -75,8 +77,9 @@ pub(crate) struct Section {
     /// The present setup: the compared directives of the server whose recording was replayed. Empty if it is unknown.
     #[serde(skip_serializing_if = "Directives::is_empty")]
     pub(crate) recorded_directives: Directives,
+    /// A text for the terminal only, because it names the user's keys.
     #[serde(skip)]
-    pub(crate) recorded_keys: Option<RecordedKeys>,
+    pub(crate) private_text: Option<String>,
     /// Sentences on what the measurement leaves out, although its command does not say so.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) limits: Vec<String>,
@@ -88,6 +91,9 @@ pub(crate) struct Section {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) other_load: Vec<f64>,
     pub(crate) rows: Vec<Row>,
+    /// A row without values for each measurement that has failed, with the error as the reason why it is invalid.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) failures: Vec<Row>,
     /// The traces that were replayed.
     pub(crate) traces: Vec<TraceStats>,
     /// Notes for the reader that explain why values are missing or cannot be compared.
@@ -102,10 +108,9 @@ impl Record {
         let text = read_text(path)?;
         version::ensure_known(text.as_bytes()).with_context(|| path.display().to_string())?;
         let mut record: Self = serde_json::from_str(&text).with_context(context)?;
-        record
-            .sections
-            .iter_mut()
-            .for_each(Section::add_percent_signs);
+        for section in &mut record.sections {
+            (section.facts().upgrade)(section);
+        }
         Ok(record)
     }
 
@@ -186,9 +191,14 @@ impl Record {
 }
 
 impl Section {
-    /// Whether the section has the results of `miss-ratio`.
+    /// The declaration of its benchmark. The results of one that this build lacks are shown in the standard way.
+    pub(crate) fn facts(&self) -> &'static Benchmark {
+        benchmarks::named(&self.benchmark).unwrap_or(&Benchmark::DEFAULT)
+    }
+
+    /// See [`Benchmark::is_sweep`].
     pub(crate) fn is_sweep(&self) -> bool {
-        self.benchmark == miss_ratio::BENCHMARK.name
+        self.facts().is_sweep
     }
 
     /// Whether the section has too many traces to show each of them.
@@ -202,8 +212,7 @@ impl Section {
             return;
         }
         for row in &mut self.rows {
-            row.metrics
-                .retain(|metric| metric.label != CPU && metric.label != CPU_OVER_RANDOM);
+            row.metrics.retain(|metric| !metric.unit().is_time());
         }
     }
 
@@ -212,21 +221,7 @@ impl Section {
         if self.coverage.shards.is_some() {
             self.traces
                 .sort_by(|one, other| one.trace.cmp(&other.trace));
-            self.rows
-                .sort_by_cached_key(|row| row.scenario.text_of("trace").to_owned());
-        }
-    }
-
-    /// Updates a sweep from the time when each cache size was a percentage. Only such sweeps have the parameter `cores`.
-    fn add_percent_signs(&mut self) {
-        if !self.is_sweep() {
-            return;
-        }
-        for Row { scenario, .. } in &mut self.rows {
-            if scenario.given("cores").is_some() {
-                *scenario = scenario.only(|param| param != "cores");
-                scenario.set(CACHE, &format!("{}%", scenario.text_of(CACHE)));
-            }
+            self.rows.sort_by_cached_key(|row| row.trace().to_owned());
         }
     }
 
@@ -250,13 +245,9 @@ impl Section {
     /// Adds the rows, traces and conditions of `other`. Rows are merged as in [`Self::add_row`].
     fn add_results(&mut self, other: Self) {
         // A sweep has too many rows to search them one by one, and most have nothing to do with the traces of a shard.
-        let traces: HashSet<&str> = other
-            .rows
-            .iter()
-            .map(|row| row.scenario.text_of("trace"))
-            .collect();
+        let traces: HashSet<&str> = other.rows.iter().map(|row| row.trace()).collect();
         let rows = self.rows.iter().enumerate();
-        let related = rows.filter(|(_, row)| traces.contains(row.scenario.text_of("trace")));
+        let related = rows.filter(|(_, row)| traces.contains(row.trace()));
         let mut known: HashMap<_, _> = related
             .map(|(index, row)| ((&row.scenario, &row.system), index))
             .collect();
@@ -278,7 +269,8 @@ impl Section {
         self.other_load.extend(other.other_load);
         self.settings.join(other.settings);
         self.recorded_directives.extend(other.recorded_directives);
-        self.recorded_keys = self.recorded_keys.take().or(other.recorded_keys);
+        self.private_text = self.private_text.take().or(other.private_text);
+        add_new(&mut self.failures, other.failures);
         add_new(&mut self.limits, other.limits);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);
@@ -469,7 +461,7 @@ mod tests {
         let section = &mut run.sections[0];
         section.benchmark = "miss-ratio".to_owned();
         section.rows = vec![row(scenario, "lru", "misses", &[1.0])];
-        section.rows[0].lower_is_better(CPU, 2.0);
+        section.rows[0].put(Metric::detail("CPU time", Unit::Nanos), 2.0);
         run
     }
 
@@ -502,7 +494,7 @@ mod tests {
             ("cache=50", "cache=50"),
         ] {
             let mut section = sweep(saved).sections.remove(0);
-            section.add_percent_signs();
+            (section.facts().upgrade)(&mut section);
             assert_eq!(section.rows[0].scenario.to_string(), size);
         }
     }

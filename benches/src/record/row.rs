@@ -1,16 +1,23 @@
 //! The result of a benchmark: a row with the metrics of one system in one scenario.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::add_new;
 use super::metric::{Metric, MetricKind, Scale, Unit};
 use super::over_time::OverTime;
-use crate::measure::{Percentiles, Stats};
+use super::{StoredHistogram, add_new};
+use crate::measure::{Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
 use crate::server::{Kind, System};
 
 /// The metric that counts the rounds in which a server did not keep up with the offered load.
-pub(crate) const SATURATED_ROUNDS: &str = "saturated rounds";
+pub(crate) const SATURATED_ROUNDS: Metric = Metric::total("saturated rounds", Unit::Number);
+
+pub(crate) const MAX_LATENCY: Metric = Metric::highest("max", Unit::Millis);
+
+/// The parameter that names the trace of a row.
+pub(crate) const TRACE: &str = "trace";
 
 /// The note of a row whose throughput is the limit of the load generator.
 pub(crate) const GENERATOR_BOUND: &str = "generator-bound";
@@ -29,6 +36,9 @@ pub(crate) struct Row {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) settings: Vec<String>,
     pub(crate) metrics: Vec<Series>,
+    /// The latencies of each command, in all rounds together.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) histograms: BTreeMap<String, StoredHistogram>,
     /// Why the values do not mean what their labels say. Such a row is not ranked or drawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) invalid: Option<String>,
@@ -85,14 +95,25 @@ pub(crate) struct Series {
     pub(crate) kind: MetricKind,
     /// Older results have the unit only in the label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unit: Option<Unit>,
+    unit: Option<Unit>,
     #[serde(default, skip_serializing_if = "Scale::is_linear")]
-    pub(crate) scale: Scale,
+    scale: Scale,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
 }
 
 impl Series {
+    pub(crate) fn unit(&self) -> Unit {
+        self.unit.unwrap_or_else(|| Unit::in_label(&self.label))
+    }
+
+    pub(crate) fn scale(&self) -> Scale {
+        match self.unit {
+            None if self.label.ends_with("latency, us") => Scale::Logarithmic,
+            _ => self.scale,
+        }
+    }
+
     /// One number for all values.
     fn summary(&self) -> f64 {
         let values = self.values.iter().copied();
@@ -152,6 +173,7 @@ impl Row {
             kind: system.kind.clone(),
             settings: system.settings.clone(),
             metrics: Vec::new(),
+            histograms: BTreeMap::new(),
             invalid: None,
             notes: Vec::new(),
             curves: Vec::new(),
@@ -190,60 +212,50 @@ impl Row {
         self.series(metric).map(Series::summary)
     }
 
-    /// The values of a metric in all rounds.
+    /// The value of a metric in each round; empty if the row does not have it.
+    pub(crate) fn rounds(&self, metric: Metric) -> &[f64] {
+        self.series(metric).map_or(&[], |series| &series.values)
+    }
+
     pub(crate) fn series(&self, metric: Metric<impl AsRef<str>>) -> Option<&Series> {
         self.metrics
             .iter()
             .find(|known| metric.has_label(&known.label))
     }
 
-    fn put_labeled(&mut self, kind: MetricKind, label: &str, value: impl Into<Option<f64>>) {
-        let Some(value) = value.into().filter(|value| value.is_finite()) else {
-            return;
-        };
-        match self.metrics.iter_mut().find(|known| known.label == label) {
-            Some(known) => known.values.push(value),
-            None => self.metrics.push(Series {
-                label: label.to_owned(),
-                kind,
-                unit: None,
-                scale: Scale::Linear,
-                values: vec![value],
-            }),
+    /// Adds the histogram of each command.
+    pub(crate) fn keep_histograms(&mut self, recorder: &Recorder) {
+        for (command, latencies) in recorder.commands() {
+            self.add_histogram(
+                command.to_owned(),
+                StoredHistogram::of(latencies.histogram()),
+            );
         }
     }
 
-    /// Adds a value by which the systems are compared; lower is better.
-    pub(crate) fn lower_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put_labeled(MetricKind::LowerIsBetter, label, value);
+    fn add_histogram(&mut self, command: String, histogram: StoredHistogram) {
+        self.histograms
+            .entry(command)
+            .and_modify(|known| known.add(&histogram))
+            .or_insert(histogram);
     }
 
-    /// Adds a value by which the systems are compared; higher is better.
-    pub(crate) fn higher_is_better(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put_labeled(MetricKind::HigherIsBetter, label, value);
+    /// Whether the server did not keep up with the offered load in some round.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.get(SATURATED_ROUNDS) > Some(0.0)
     }
 
-    /// Adds a value to the table of details, which shows the median of all rounds.
-    pub(crate) fn detail(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put_labeled(MetricKind::Median, label, value);
+    /// Adds latencies as details.
+    pub(crate) fn latency_details(&mut self, us: Percentiles) {
+        for (name, value) in [("p50", us.p50), ("p99", us.p99), ("p99.9", us.p999)] {
+            self.put(Metric::detail(name, Unit::Micros), value);
+        }
+        self.put(MAX_LATENCY, us.max / 1e3);
     }
 
-    /// Adds a value to the table of details, which shows the highest of all rounds.
-    pub(crate) fn highest(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put_labeled(MetricKind::Highest, label, value);
-    }
-
-    /// Adds a value to the table of details, which shows the sum of all rounds.
-    pub(crate) fn total(&mut self, label: &str, value: impl Into<Option<f64>>) {
-        self.put_labeled(MetricKind::Sum, label, value);
-    }
-
-    /// Adds latencies as details. Their names begin with `prefix`.
-    pub(crate) fn latency_details(&mut self, prefix: &str, us: Percentiles) {
-        self.detail(&format!("{prefix}p50 us"), us.p50);
-        self.detail(&format!("{prefix}p99 us"), us.p99);
-        self.detail(&format!("{prefix}p99.9 us"), us.p999);
-        self.highest(&format!("{prefix}max ms"), us.max / 1e3);
+    /// The name of the trace that was replayed; empty if there was none.
+    pub(crate) fn trace(&self) -> &str {
+        self.scenario.given(TRACE).unwrap_or_default()
     }
 
     /// Adds a note, unless the row has it already.
@@ -286,13 +298,10 @@ impl Row {
         }
     }
 
-    /// The metric `label`, summarized over all rounds; `None` if the row does not have it.
-    pub(crate) fn value_of(&self, label: &str) -> Option<f64> {
-        self.metric(label).map(Series::summary)
-    }
-
-    pub(crate) fn metric(&self, label: &str) -> Option<&Series> {
-        self.metrics.iter().find(|known| known.label == label)
+    /// Like [`Self::get`], for a label that comes from the results.
+    pub(crate) fn value_labeled(&self, label: &str) -> Option<f64> {
+        let found = self.metrics.iter().find(|known| known.label == label);
+        found.map(Series::summary)
     }
 
     /// Turns the values of several short turns into those of one round.
@@ -320,6 +329,9 @@ impl Row {
         for series in again.metrics {
             self.add_series(series);
         }
+        for (command, histogram) in again.histograms {
+            self.add_histogram(command, histogram);
+        }
         for curve in again.curves {
             for points in curve.rounds {
                 self.draw_curve(&curve.plot, curve.is_computed, points);
@@ -338,7 +350,7 @@ impl Row {
 /// Makes a row with values where lower is better. The system is a peer if its name begins with `redis`, else
 /// Dovetail.
 #[cfg(test)]
-pub(crate) fn row(scenario: &str, system: &str, label: &str, values: &[f64]) -> Row {
+pub(crate) fn row(scenario: &str, system: &str, label: impl ToString, values: &[f64]) -> Row {
     let kind = if system.starts_with("redis") {
         Kind::Peer
     } else {
@@ -348,9 +360,13 @@ pub(crate) fn row(scenario: &str, system: &str, label: &str, values: &[f64]) -> 
         &crate::parameters::scenario(scenario),
         &System::new(system, kind, []),
     );
-    values
-        .iter()
-        .for_each(|&value| row.lower_is_better(label, value));
+    row.metrics.extend((!values.is_empty()).then(|| Series {
+        label: label.to_string(),
+        kind: MetricKind::LowerIsBetter,
+        unit: None,
+        scale: Scale::Linear,
+        values: values.to_vec(),
+    }));
     row
 }
 
@@ -362,14 +378,32 @@ mod tests {
     fn rounds_become_one_number_as_the_metric_says() {
         let mut all = row("a=1", "x", "", &[]);
         for value in [1.0, 2.0, 9.0, f64::NAN] {
-            let mut one = row("a=1", "x", "median", &[value]);
-            one.highest("highest", value);
-            one.total("sum", value);
+            let mut one = row("a=1", "x", "", &[]);
+            one.put(Metric::lower_is_better("median", Unit::Number), value);
+            one.put(Metric::highest("highest", Unit::Number), value);
+            one.put(Metric::total("sum", Unit::Number), value);
             one.note("once");
             all.add_rounds(one);
         }
-        let values = ["median", "highest", "sum", "none"].map(|label| all.value_of(label));
+        let values = ["median", "highest", "sum", "none"].map(|label| all.value_labeled(label));
         assert_eq!(values, [Some(2.0), Some(9.0), Some(12.0), None]);
         assert_eq!(all.notes, ["once"]);
+    }
+
+    #[test]
+    fn series_keeps_its_unit_and_scale_and_an_older_one_has_them_in_its_label() {
+        let mut new = row("a=1", "x", "", &[]);
+        new.put(
+            Metric::lower_is_better("wait", Unit::Micros).logarithmic(),
+            1.0,
+        );
+        let old = r#"{"label": "p99 latency, us", "kind": "lower-is-better", "values": [1.0]}"#;
+        for json in [&serde_json::to_string(&new.metrics[0]).unwrap(), old] {
+            let series: Series = serde_json::from_str(json).unwrap();
+            assert_eq!(
+                (series.unit(), series.scale()),
+                (Unit::Micros, Scale::Logarithmic)
+            );
+        }
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn text(forecast: &Forecast, chart: Option<&Path>) -> String {
     text
 }
 
-pub(super) fn wrapped(paragraph: &str) -> String {
+pub(crate) fn wrapped(paragraph: &str) -> String {
     let mut lines = vec![String::new()];
     for word in paragraph.split(' ') {
         match lines.last_mut() {
@@ -429,6 +429,7 @@ pub(crate) fn chart(forecast: &Forecast) -> Option<String> {
         y: Axis::fitted("hit ratio, %", bounds),
         series,
         marks: vec![(memory_of(PRESENT), "now".to_owned())],
+        notes: Vec::new(),
     };
     Some(chart.file())
 }

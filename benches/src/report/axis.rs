@@ -59,6 +59,14 @@ impl Axis {
         }
     }
 
+    pub(crate) fn logarithmic(title: &str, range: (f64, f64), label: fn(f64) -> String) -> Self {
+        Self {
+            is_log: true,
+            label,
+            ..Self::linear(title, range)
+        }
+    }
+
     fn linear(title: &str, range: (f64, f64)) -> Self {
         Self {
             title: title.to_owned(),
@@ -70,7 +78,7 @@ impl Axis {
     }
 
     /// The title as a figure shows it: "hit ratio, %" becomes "Hit ratio (%)".
-    pub(super) fn shown_title(&self) -> String {
+    pub(crate) fn shown_title(&self) -> String {
         match self.title.rsplit_once(", ") {
             Some((name, unit)) if !self.title.contains('(') => capital(&format!("{name} ({unit})")),
             _ => capital(&self.title),
@@ -78,7 +86,7 @@ impl Axis {
     }
 
     /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
-    pub(super) fn fraction(&self, value: f64) -> Option<f64> {
+    pub(crate) fn fraction(&self, value: f64) -> Option<f64> {
         let (from, to) = self.range;
         let fraction = if self.is_log {
             (value / from).ln() / (to / from).ln()
@@ -88,7 +96,7 @@ impl Axis {
         fraction.is_finite().then_some(fraction)
     }
 
-    pub(super) fn contains(&self, value: f64) -> bool {
+    pub(crate) fn contains(&self, value: f64) -> bool {
         self.fraction(value)
             .is_some_and(|fraction| (-EPSILON..=1.0 + EPSILON).contains(&fraction))
     }
@@ -124,8 +132,8 @@ impl Axis {
 
 /// An axis with the ticks that fit its length, as a coordinate of plotters.
 #[derive(Clone, Debug)]
-pub(super) struct Ruler {
-    pub(super) axis: Axis,
+pub(crate) struct Ruler {
+    pub(crate) axis: Axis,
     ticks: Vec<f64>,
     /// The part of the length that stays empty at each end.
     inset: f64,
@@ -134,7 +142,7 @@ pub(super) struct Ruler {
 impl Ruler {
     /// A horizontal axis of `length` pixels, with `inset` pixels free at each end. It leaves out a tick whose label
     /// would touch the previous one.
-    pub(super) fn horizontal(axis: &Axis, length: f64, inset: f64) -> Self {
+    pub(crate) fn horizontal(axis: &Axis, length: f64, inset: f64) -> Self {
         let mut ruler = Self {
             axis: axis.clone(),
             ticks: Vec::new(),
@@ -154,7 +162,7 @@ impl Ruler {
     }
 
     /// A vertical axis of `length` pixels.
-    pub(super) fn vertical(axis: &Axis, length: f64) -> Self {
+    pub(crate) fn vertical(axis: &Axis, length: f64) -> Self {
         Self {
             axis: axis.clone(),
             ticks: axis.ticks(length / VERTICAL_TICK),
@@ -163,7 +171,7 @@ impl Ruler {
     }
 
     /// An axis without title and ticks.
-    pub(super) fn blank() -> Self {
+    pub(crate) fn blank() -> Self {
         Self {
             axis: Axis::linear("", (0.0, 1.0)),
             ticks: Vec::new(),
@@ -172,13 +180,13 @@ impl Ruler {
     }
 
     /// The position of a value along the ruler, from 0 to 1. A value beyond the range is at its end.
-    pub(super) fn fraction(&self, value: f64) -> f64 {
+    pub(crate) fn fraction(&self, value: f64) -> f64 {
         let fraction = self.axis.fraction(value).unwrap_or(0.0).clamp(0.0, 1.0);
         self.inset + (1.0 - 2.0 * self.inset) * fraction
     }
 
     /// The width of the widest label, in pixels.
-    pub(super) fn label_width(&self) -> f64 {
+    pub(crate) fn label_width(&self) -> f64 {
         Font::Regular.widest(self.ticks.iter().map(|&tick| (self.axis.label)(tick)))
     }
 }

@@ -24,7 +24,7 @@ const MIN_AXIS: f64 = 110.0;
 /// A group whose longest bar would fill less of an axis than this is too small to read on it.
 const MIN_SHARE_OF_AXIS: f64 = 1.0 / 3.0;
 /// The width of a figure that spans a document. A wider one would be scaled down, and its text with it.
-pub(super) const DOCUMENT: f64 = 700.0;
+pub(crate) const DOCUMENT: f64 = 700.0;
 
 /// The bars of one scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,14 +68,14 @@ pub(crate) struct Bar {
 
 /// The background for which an SVG file has its colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Theme {
+pub(crate) enum Theme {
     Light,
     Dark,
 }
 
 /// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
 /// best other server. If there is only one system, the scenarios are the bars of a single group.
-pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
+pub(crate) fn groups(comparison: &Comparison) -> Vec<Group> {
     let systems = comparison.system_names();
     let labels = look::labels(&systems);
     let bar = |score: &Score| {
@@ -110,7 +110,7 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
 }
 
 /// Draws all groups on one scale.
-pub(super) fn share_scale(groups: &mut [Group]) {
+pub(crate) fn share_scale(groups: &mut [Group]) {
     let scale = Scale::of(groups.iter().flat_map(|group| &group.bars));
     for group in groups {
         group.scale = Some(scale);
@@ -118,7 +118,7 @@ pub(super) fn share_scale(groups: &mut [Group]) {
 }
 
 /// Lets only groups of a similar size share a scale, so that one costly scenario does not shrink the others to slivers.
-pub(super) fn with_readable_scales(mut groups: Vec<Group>) -> Vec<Group> {
+pub(crate) fn with_readable_scales(mut groups: Vec<Group>) -> Vec<Group> {
     let own_scale = |group: &Group| Scale::of(group.bars.iter());
     let mut largest_first = Vec::from_iter(&mut groups);
     largest_first.sort_by(|one, other| own_scale(other).most.total_cmp(&own_scale(one).most));
@@ -136,7 +136,7 @@ pub(super) fn with_readable_scales(mut groups: Vec<Group>) -> Vec<Group> {
 
 impl Bar {
     /// A bar without an error bar. Only a highlighted one has a colour.
-    pub(super) fn plain(name: &str, value: f64, is_highlighted: bool) -> Self {
+    pub(crate) fn plain(name: &str, value: f64, is_highlighted: bool) -> Self {
         Self {
             name: name.to_owned(),
             value,
@@ -219,7 +219,7 @@ impl Bar {
 }
 
 /// Draws a horizontal line with a cap at each end.
-pub(super) fn whisker(
+pub(crate) fn whisker(
     canvas: &Canvas<'_>,
     (from, to): (f64, f64),
     y: f64,
@@ -265,16 +265,16 @@ impl Panel<'_> {
 
 /// The texts around the groups of a figure. Each can be empty.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Titles<'a> {
-    pub(super) heading: &'a str,
+pub(crate) struct Titles<'a> {
+    pub(crate) heading: &'a str,
     /// A remark below the heading.
-    pub(super) about: &'a str,
+    pub(crate) about: &'a str,
     /// The metric with its unit.
-    pub(super) axis: &'a str,
+    pub(crate) axis: &'a str,
 }
 
 /// Draws the groups below each other, at least `width` pixels wide. Neighbours with the same scale share an axis.
-pub(super) fn figure(titles: Titles<'_>, groups: &[Group], width: f64) -> Figure {
+pub(crate) fn figure(titles: Titles<'_>, groups: &[Group], width: f64) -> Figure {
     let bars = || groups.iter().flat_map(|group| &group.bars);
     let name_widths = bars().map(|bar| bar.indent() + Font::Regular.width(&bar.name));
     let names = name_widths.fold(0.0, f64::max);
@@ -338,7 +338,7 @@ pub(super) fn figure(titles: Titles<'_>, groups: &[Group], width: f64) -> Figure
 }
 
 /// A figure without a heading, whose axis shows `metric`.
-pub(super) fn of_metric(metric: &str, groups: &[Group], width: f64) -> Figure {
+pub(crate) fn of_metric(metric: &str, groups: &[Group], width: f64) -> Figure {
     let titles = Titles {
         axis: metric,
         ..Titles::default()
@@ -347,7 +347,7 @@ pub(super) fn of_metric(metric: &str, groups: &[Group], width: f64) -> Figure {
 }
 
 /// The paths and texts of the two files that show a chart in the documentation, on a light and on a dark background.
-pub(super) fn files(
+pub(crate) fn files(
     name: &str,
     title: &str,
     about: &str,
@@ -360,7 +360,7 @@ pub(super) fn files(
 }
 
 /// A transparent SVG file with a heading, a line about the values, and all groups below each other.
-pub(super) fn file(heading: &str, about: &str, groups: &[Group], theme: Theme) -> String {
+pub(crate) fn file(heading: &str, about: &str, groups: &[Group], theme: Theme) -> String {
     let titles = Titles {
         heading,
         about,
@@ -373,11 +373,6 @@ pub(super) fn file(heading: &str, about: &str, groups: &[Group], theme: Theme) -
             svg.replace(&colour.hex(), &colour.dark_hex())
         }),
     }
-}
-
-/// A file for the whole width of a document. It has a white background, so that it is readable on a dark one.
-pub(super) fn wide_file(metric: &str, groups: &[Group]) -> String {
-    of_metric(metric, groups, DOCUMENT).file()
 }
 
 #[cfg(test)]

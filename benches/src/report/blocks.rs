@@ -5,7 +5,7 @@ use super::bars::{self, Group};
 use super::boxes::BoxPlot;
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
-use super::spec::Summary;
+use super::summary::Summary;
 use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
@@ -15,22 +15,22 @@ use crate::server::Kind;
 
 /// One titled piece of a report section: its charts and its table.
 #[derive(Debug, Default)]
-pub(super) struct Block {
-    pub(super) title: String,
+pub(crate) struct Block {
+    pub(crate) title: String,
     /// The title as the HTML page shows it, with hints for the reader.
-    pub(super) caption: String,
-    pub(super) bars: Vec<Group>,
-    pub(super) charts: Vec<Chart>,
-    pub(super) boxes: Vec<BoxPlot>,
-    pub(super) timeline: Option<Timeline>,
+    pub(crate) caption: String,
+    pub(crate) bars: Vec<Group>,
+    pub(crate) charts: Vec<Chart>,
+    pub(crate) boxes: Vec<BoxPlot>,
+    pub(crate) timeline: Option<Timeline>,
     /// The table that people see in the report.
-    pub(super) table: Option<Table>,
+    pub(crate) table: Option<Table>,
     /// The table for the CSV export, with unrounded numbers; `None` if `table` is exported as it is.
-    pub(super) exact: Option<Table>,
+    pub(crate) exact: Option<Table>,
 }
 
 impl Block {
-    pub(super) fn new(title: &str, table: Option<Table>) -> Self {
+    pub(crate) fn new(title: &str, table: Option<Table>) -> Self {
         Self {
             title: title.to_owned(),
             caption: capital(title),
@@ -39,10 +39,16 @@ impl Block {
         }
     }
 
-    /// A block with a picture: line charts if the scenarios differ in a numeric parameter, and otherwise bars.
-    fn of_comparison(comparison: &Comparison, table: Table) -> Self {
-        let mut block = Self::new(&comparison.label, Some(table));
-        match curves::of_comparison(comparison) {
+    /// The block of one metric, with `charts` or else with bars. `common` has the parameters that all its rows share.
+    pub(crate) fn of_comparison(
+        comparison: &Comparison,
+        common: &Scenario,
+        charts: Option<Vec<Chart>>,
+    ) -> Self {
+        let mut block = Self::new(&comparison.label, Some(comparison.to_table()));
+        block.caption = caption(comparison);
+        block.exact = Some(exact_values(comparison, common));
+        match charts {
             Some(charts) => block.charts = charts,
             None => block.bars = bars::with_readable_scales(bars::groups(comparison)),
         }
@@ -52,19 +58,24 @@ impl Block {
 
 /// Shortens the rows of a section for display: the scenarios keep only the parameters in which they differ, and the
 /// systems get short names. Also returns the parameters that all rows share.
-pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
+pub(crate) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
+    (shorten(&section.rows, section), common_parameters(section))
+}
+
+/// Shortens some rows in the way that suits all rows of `section`.
+fn shorten<'a>(rows: impl IntoIterator<Item = &'a Row>, section: &Section) -> Vec<Row> {
     let common = common_parameters(section);
-    let mut rows = section.rows.clone();
-    let prefix = common_prefix(&rows);
-    for row in &mut rows {
-        row.scenario = row.scenario.only(|param| common.given(param).is_none());
-        row.system.drain(..prefix);
-    }
-    (rows, common)
+    let prefix = common_prefix(&section.rows);
+    let short = |row: &Row| Row {
+        scenario: row.scenario.only(|param| common.given(param).is_none()),
+        system: row.system[prefix..].to_owned(),
+        ..row.clone()
+    };
+    rows.into_iter().map(short).collect()
 }
 
 /// The parameters that all rows of a section share.
-pub(super) fn common_parameters(section: &Section) -> Scenario {
+pub(crate) fn common_parameters(section: &Section) -> Scenario {
     let rows = &section.rows;
     let first = rows
         .first()
@@ -83,7 +94,7 @@ pub(super) fn common_parameters(section: &Section) -> Scenario {
 }
 
 /// The length of the common prefix of all system names, in whole words; 0 if a server other than Dovetail takes
-/// part. The name of a policy stays whole.
+/// part. The name of a policy stays whole, and so does that of a backend whose parameter is swept.
 fn common_prefix(rows: &[Row]) -> usize {
     let names = distinct(rows.iter().map(|row| &row.system));
     if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {
@@ -93,70 +104,78 @@ fn common_prefix(rows: &[Row]) -> usize {
     let is_common = |&end: &usize| names.iter().all(|name| name.starts_with(&names[0][..end]));
     let policies = names.iter().filter_map(|name| look::start_of_policy(name));
     let limit = policies.min().unwrap_or(usize::MAX);
-    ends.filter(|&end| end <= limit)
+    let end = ends
+        .filter(|&end| end <= limit)
         .filter(is_common)
         .max()
-        .unwrap_or(0)
+        .unwrap_or(0);
+
+    // In `direct-always ahead-kb=8`, the word before the first setting is the backend.
+    let up_to_value = names[0].split_once('=').map(|(before, _)| before);
+    match up_to_value.and_then(|text| text.rsplit_once(' ')) {
+        Some((owner, _)) if end > owner.len() => owner.rfind(' ').map_or(0, |space| space + 1),
+        _ => end,
+    }
 }
 
 /// All blocks of a section, in the order in which they are shown.
-pub(super) fn blocks(section: &Section) -> Vec<Block> {
-    if let Some(summary) = Summary::of(section) {
-        return summary.blocks();
+pub(crate) fn blocks(section: &Section) -> Vec<Block> {
+    match Summary::of(section) {
+        Some(summary) => summary.into_blocks(),
+        None => (section.facts().blocks)(section),
     }
+}
 
-    let (rows, common) = shortened(section);
-    let mut blocks = Vec::new();
-    if !section.traces.is_empty() && !section.is_large_sweep() {
-        let table = traces::stats_table(&section.traces);
-        blocks.push(Block::new("traces", Some(table)));
-    }
-    if let Some(all) = traces::over_traces(&rows, &common) {
-        let mut block = Block::new(&all.label, Some(traces::distribution_table(&all)));
-        block.boxes = traces::box_plots(&all);
-        block.caption += "; each trace counts once";
-        blocks.push(block);
-    }
+/// The blocks of a benchmark that has none of its own.
+pub(crate) fn standard(section: &Section) -> Vec<Block> {
+    let (mut rows, common) = shortened(section);
+    // A failure explains why a line ends, so it matters only if its system has results.
+    let has_results = |failure: &&Row| section.rows.iter().any(|row| row.system == failure.system);
+    rows.extend(shorten(
+        section.failures.iter().filter(has_results),
+        section,
+    ));
 
-    let summary = traces::summary_table(&rows);
-    let summary = summary.map(|table| Block::new("all traces and sizes", Some(table)));
-    if section.is_large_sweep() {
-        let misses = traces::miss_ratio_table(&rows, &common);
-        blocks.extend(misses.map(|(title, table)| Block::new(&title, Some(table))));
-        blocks.extend(summary);
-        return blocks;
-    }
+    let block_of = |comparison: &Comparison| {
+        let mut block =
+            Block::of_comparison(comparison, &common, curves::of_comparison(comparison));
+        block
+            .charts
+            .extend(curves::of_sweeps(comparison, &common, |scenario| {
+                scenario.short_name()
+            }));
+        block
+    };
+    of_traces(section)
+        .into_iter()
+        .chain(of_rows(&rows, block_of))
+        .collect()
+}
 
-    for comparison in comparisons(&rows) {
-        let mut block = block_of(&comparison, &common);
-        block.charts.extend(curves::of_sweeps(&comparison, &common));
-        blocks.push(block);
-    }
-    for (title, charts) in curves::of_benchmark(&rows) {
+/// The statistics of the traces, unless there are none or too many.
+pub(crate) fn of_traces(section: &Section) -> Option<Block> {
+    let is_shown = !section.traces.is_empty() && !section.is_large_sweep();
+    is_shown.then(|| Block::new("traces", Some(traces::stats_table(&section.traces))))
+}
+
+/// A block for each ranked metric, and then the curves, the timelines and the details of the rows.
+pub(crate) fn of_rows(rows: &[Row], block_of: impl Fn(&Comparison) -> Block) -> Vec<Block> {
+    let mut blocks: Vec<_> = comparisons(rows).iter().map(block_of).collect();
+    for (title, charts) in curves::of_benchmark(rows) {
         blocks.push(Block {
             charts,
             ..Block::new(&title, None)
         });
     }
-    for (title, timeline) in timeline::of_rows(&rows) {
+    for (title, timeline) in timeline::of_rows(rows) {
         blocks.push(Block {
             timeline: Some(timeline),
             ..Block::new(&title, None)
         });
     }
 
-    blocks.extend(details(&rows).map(|table| Block::new("details", Some(table))));
-    blocks.extend(summary);
+    blocks.extend(details(rows).map(|table| Block::new("details", Some(table))));
     blocks
-}
-
-/// The block of one metric. `common` has the parameters that all its rows share.
-pub(super) fn block_of(comparison: &Comparison, common: &Scenario) -> Block {
-    Block {
-        caption: caption(comparison),
-        exact: Some(exact_values(comparison, common)),
-        ..Block::of_comparison(comparison, comparison.to_table())
-    }
 }
 
 /// The caption of a comparison: the metric, the number of rounds, and the level of the confidence intervals.
@@ -210,14 +229,18 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
         for score in &line.scores {
             let mut cells = vec![line.scenario.short_name()];
             for param in &params {
-                let text = line.scenario.given(param).unwrap_or(common.text_of(param));
+                let text = line
+                    .scenario
+                    .given(param)
+                    .or(common.given(param))
+                    .unwrap_or_default();
                 let value = crate::parameters::number(text);
                 cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
             }
             cells.push(score.system.clone());
             let own = score.numeric_settings();
             for name in &settings {
-                let value = crate::parameters::number(own.text_of(name));
+                let value = own.number(name);
                 cells.push(value.map(|value| value.to_string()).unwrap_or_default());
             }
             let Stats { median, low, high } = score.stats;
@@ -252,12 +275,15 @@ fn details(rows: &[Row]) -> Option<Table> {
         Some(value) => number(value),
     };
 
-    for row in rows {
+    for row in rows
+        .iter()
+        .filter(|row| !row.metrics.is_empty() || !row.notes.is_empty())
+    {
         let mut cells = vec![row.scenario.short_name(), row.system.clone()];
         if row.invalid.is_some() {
             cells[1] += &format!(" ({INVALID})");
         }
-        cells.extend(labels.iter().map(|label| cell(row.value_of(label))));
+        cells.extend(labels.iter().map(|label| cell(row.value_labeled(label))));
         cells.extend(has_notes.then(|| row.notes.join("; ")));
         table.row(cells);
     }
@@ -267,8 +293,8 @@ fn details(rows: &[Row]) -> Option<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::miss_ratio::{AGAINST_FIFO, MISS_RATIO};
     use crate::record::row::row;
+    use crate::record::{Metric, Unit};
 
     #[test]
     fn common_beginning_of_names_is_left_out_unless_peers_take_part() {
@@ -283,6 +309,17 @@ mod tests {
             (["lru", "lfu"], ""),
             (["exact-lru", "exact-lfu"], ""),
             (["2q kin=1", "2q kin=2"], ""),
+            (
+                ["dovetail-direct ahead-kb=8", "dovetail-direct ahead-kb=64"],
+                "",
+            ),
+            (
+                [
+                    "dovetail-epoll far trip-us=0",
+                    "dovetail-epoll far trip-us=9",
+                ],
+                "dovetail-epoll ",
+            ),
             (
                 ["dovetail-volatile-lru", "dovetail-volatile-lfu"],
                 "dovetail-",
@@ -300,7 +337,7 @@ mod tests {
     fn details_have_the_parameters_that_differ_and_the_notes() {
         let mut rows = ["w=get clients=1 keys=5", "w=set clients=2 keys=5"]
             .map(|scenario| row(scenario, "a", "us", &[1.0]));
-        rows[0].detail("p50", 1.2345);
+        rows[0].put(Metric::detail("p50", Unit::Number), 1.2345);
         rows[1].note("generator-bound");
         rows[1].invalidate("errors");
         let section = Section {
@@ -320,93 +357,26 @@ mod tests {
         );
     }
 
-    /// The block of miss ratios for systems such as `2q kin=0.1`. The first has 10 %, the second 11 %, and so on.
-    fn swept(systems: &[&str]) -> Block {
-        let row = |(misses, system): (u32, &&str)| Row {
-            settings: system.split(' ').skip(1).map(str::to_owned).collect(),
-            ..row(
-                "trace=web12 cache=10%",
-                system,
-                MISS_RATIO,
-                &[f64::from(misses)],
-            )
-        };
+    #[test]
+    fn line_that_ends_in_a_failure_says_why() {
+        let measured =
+            |(clients, system)| row(&format!("clients={clients} keys=5"), system, "us", &[1.0]);
+        let mut failure = row("clients=10k keys=5", "dovetail-select", "", &[]);
+        failure.invalidate("the server takes only 1016 connections\nits log");
+        let pairs = ["1", "100", "10k"]
+            .into_iter()
+            .flat_map(|clients| [(clients, "dovetail-epoll"), (clients, "dovetail-select")]);
         let section = Section {
-            rows: (10..).zip(systems).map(row).collect(),
+            rows: pairs.take(5).map(measured).collect(),
+            failures: vec![failure],
             ..Section::default()
         };
-        blocks(&section).remove(0)
-    }
-
-    #[test]
-    fn swept_parameter_becomes_an_axis_and_a_column() {
-        let systems = ["2q kin=0.5", "2q kin=0.1", "2q kin=0.25", "fifo"];
-        let block = swept(&systems);
-        let [chart] = &block.charts[..] else {
-            panic!("{:?}", block.charts);
-        };
-        assert_eq!(chart.title, "web12, cache size 10 %, by kin");
-        let lines = chart
-            .series
-            .iter()
-            .map(|line| format!("{}: {:?}", line.name, line.points));
-        let expected = [
-            "2q: [(0.1, 11.0), (0.25, 12.0), (0.5, 10.0)]",
-            "fifo: [(0.1, 13.0), (0.5, 13.0)]",
-        ];
-        assert_eq!(Vec::from_iter(lines), expected);
-        assert!(chart.file().contains(">Parameter kin<"));
-        // Each line has a marker at each of its points, and one in the legend.
-        assert_eq!(chart.file().matches("<polygon").count(), 7);
-
-        let table = block.exact.unwrap();
-        let column = Vec::from_iter(table.rows.iter().map(|cells| cells[4].as_str()));
-        assert_eq!(column, ["kin", "0.5", "0.1", "0.25", ""]);
-
-        assert_eq!(swept(&systems[..3]).charts[0].series[0].name, "2q");
-        assert!(swept(&systems[1..]).charts.is_empty());
-    }
-
-    #[test]
-    fn every_figure_has_the_name_and_colour_of_a_policy_and_no_path() {
-        for sizes in [&[10][..], &[1, 3, 10]] {
-            let mut section = Section::default();
-            for trace in ["/data/a.csv", "/data/b.csv"] {
-                for size in sizes {
-                    let scenario = format!("trace={trace} cache={size}%");
-                    let of_policy = |policy| row(&scenario, policy, AGAINST_FIFO, &[90.0]);
-                    section
-                        .rows
-                        .extend(["exact-lfu", "exact-lru"].map(of_policy));
-                }
-            }
-
-            let [boxes, metric] = &blocks(&section)[..] else {
-                panic!("there are not two blocks");
-            };
-            let picture = match metric.charts.first() {
-                Some(chart) => chart.file(),
-                None => bars::wide_file("", &metric.bars),
-            };
-            let colour = look::of_policy("exact-lfu").unwrap().colour.hex();
-            for svg in [boxes.boxes[0].file(), picture] {
-                assert!(svg.contains(">LFU<") && svg.contains(&colour), "{svg}");
-                assert!(!svg.contains("/data") && !svg.contains(".csv"), "{svg}");
-            }
-
-            let table = metric.table.as_ref().unwrap();
-            assert_eq!(table.with_policy_names().rows[0], ["", "LFU", "LRU"]);
-            assert!(metric.exact.as_ref().unwrap().rows[1].contains(&"exact-lfu".to_owned()));
-        }
-    }
-
-    #[test]
-    fn each_value_of_another_swept_parameter_has_its_own_line() {
-        let pair = |kin| [1, 2].map(|kout| format!("2q kin={kin} kout={kout}"));
-        let systems = [1, 2, 3].map(pair).concat();
-        let charts = swept(&Vec::from_iter(systems.iter().map(String::as_str))).charts;
-        let lines = charts.iter().flat_map(|chart| &chart.series);
-        let lines = Vec::from_iter(lines.map(|line| (line.name.as_str(), line.points.len())));
-        assert_eq!(lines, [("2q kout=1", 3), ("2q kout=2", 3)]);
+        let chart = blocks(&section).remove(0).charts.remove(0);
+        assert_eq!(chart.series[1].points.len(), 2);
+        assert_eq!(
+            chart.notes,
+            ["select has no result from clients=10k on: the server takes only 1016 connections"]
+        );
+        assert!(chart.x.is_log && chart.file().contains("1016"));
     }
 }

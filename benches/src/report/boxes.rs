@@ -25,10 +25,10 @@ const KEY_WITHOUT_DOTS: &str =
 
 /// One or more values, sorted.
 #[derive(Clone, Debug)]
-pub(super) struct Distribution(Vec<f64>);
+pub(crate) struct Distribution(Vec<f64>);
 
 impl Distribution {
-    pub(super) fn of(values: &[f64]) -> Self {
+    pub(crate) fn of(values: &[f64]) -> Self {
         let mut values = values.to_vec();
         values.sort_by(f64::total_cmp);
         Self(values)
@@ -36,14 +36,14 @@ impl Distribution {
 
     /// The value of the nearest rank, or the mean of two values if the percentile falls exactly between them. This is
     /// definition 2 of Hyndman and Fan (1996). It treats both ends alike, even with few values.
-    pub(super) fn percentile(&self, percent: usize) -> f64 {
+    pub(crate) fn percentile(&self, percent: usize) -> f64 {
         let count = self.0.len();
         let below = (count * percent).div_ceil(100).max(1) - 1;
         let above = (count * percent / 100).min(count - 1);
         f64::midpoint(self.0[below], self.0[above])
     }
 
-    pub(super) fn mean(&self) -> f64 {
+    pub(crate) fn mean(&self) -> f64 {
         self.0.iter().sum::<f64>() / self.0.len() as f64
     }
 
@@ -79,26 +79,22 @@ impl Distribution {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct BoxPlot {
+pub(crate) struct BoxPlot {
     /// Distinguishes the plot from the others of its block in the names of files.
-    pub(super) name: String,
-    pub(super) title: String,
+    pub(crate) name: String,
+    pub(crate) title: String,
     /// The title of the axis, with the unit.
-    pub(super) metric: &'static str,
+    pub(crate) metric: String,
     /// The value that gets a dashed line for comparison.
-    pub(super) baseline: f64,
+    pub(crate) baseline: f64,
     /// The name of each box, and its values unless they are invalid.
-    pub(super) boxes: Vec<(String, Option<Distribution>)>,
+    pub(crate) boxes: Vec<(String, Option<Distribution>)>,
 }
 
 impl BoxPlot {
     /// An element for a page.
-    pub(super) fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         self.figure().element()
-    }
-
-    pub(super) fn file(&self) -> String {
-        self.figure().file()
     }
 
     /// The footnote that explains the elements.
@@ -111,7 +107,7 @@ impl BoxPlot {
         }
     }
 
-    fn figure(&self) -> Figure {
+    pub(crate) fn figure(&self) -> Figure {
         let labels = look::labels(&Vec::from_iter(
             self.boxes.iter().map(|(name, _)| name.as_str()),
         ));
@@ -123,7 +119,7 @@ impl BoxPlot {
 
         let valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
         let values = valid.flat_map(|values| values.0.iter().copied());
-        let axis = Axis::fitted(self.metric, values.chain([self.baseline]));
+        let axis = Axis::fitted(&self.metric, values.chain([self.baseline]));
         let top = LINE * heading.len() as f64 + GAP / 2.0;
         let frame = Frame {
             left,
@@ -186,7 +182,7 @@ mod tests {
         let plot = BoxPlot {
             name: String::new(),
             title: "20 traces".to_owned(),
-            metric: "misses, %",
+            metric: "misses, %".to_owned(),
             baseline: 100.0,
             boxes: vec![("arc".to_owned(), Some(twenty())), ("2q".to_owned(), None)],
         };
@@ -206,7 +202,7 @@ mod tests {
             let plot = BoxPlot {
                 name: String::new(),
                 title: "traces".to_owned(),
-                metric: "misses, %",
+                metric: "misses, %".to_owned(),
                 baseline: 100.0,
                 boxes: vec![("arc".to_owned(), Some(values))],
             };

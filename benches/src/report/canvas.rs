@@ -20,40 +20,40 @@ use super::axis::Ruler;
 use super::page::escape;
 
 /// The coordinates of plotters are integers, so it draws in units of this fraction of a pixel.
-pub(super) const UNITS_PER_PIXEL: f64 = 10.0;
+pub(crate) const UNITS_PER_PIXEL: f64 = 10.0;
 /// The size of all text, and the height of a line of it.
 const FONT_SIZE: f64 = 13.0;
-pub(super) const LINE: f64 = 17.0;
+pub(crate) const LINE: f64 = 17.0;
 /// The factor by which plotters divides a font size when it writes SVG.
 const FONT_SIZE_DIVISOR: f64 = 1.24;
 /// The fonts for viewers of SVG. None is wider than the font with which the text is measured.
 const FAMILIES: &str = "Helvetica,Arial,'Liberation Sans','DejaVu Sans Condensed',sans-serif";
 /// The empty border around a figure.
-pub(super) const MARGIN: f64 = 2.0;
+pub(crate) const MARGIN: f64 = 2.0;
 /// The length of a tick mark, and the height of the marks with their labels.
 const TICK: f64 = 3.0;
-pub(super) const TICK_LABELS: f64 = 22.0;
+pub(crate) const TICK_LABELS: f64 = 22.0;
 
 /// A position from the top left corner.
-pub(super) type Point = (f64, f64);
+pub(crate) type Point = (f64, f64);
 
 /// The CSS variable of a colour, its value on white paper, and its value on a dark page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Colour(&'static str, u32, u32);
+pub(crate) struct Colour(&'static str, u32, u32);
 
-pub(super) const PAPER: Colour = Colour("paper", 0xffffff, 0x14181d);
-pub(super) const INK: Colour = Colour("ink", 0x1b1f24, 0xe6e9ed);
-pub(super) const SOFT: Colour = Colour("soft", 0x5b6570, 0x9aa5b1);
-pub(super) const GRID: Colour = Colour("grid", 0xe4e8ec, 0x2a3038);
-pub(super) const RULE: Colour = Colour("rule", 0xaab3bd, 0x55606c);
+pub(crate) const PAPER: Colour = Colour("paper", 0xffffff, 0x14181d);
+pub(crate) const INK: Colour = Colour("ink", 0x1b1f24, 0xe6e9ed);
+pub(crate) const SOFT: Colour = Colour("soft", 0x5b6570, 0x9aa5b1);
+pub(crate) const GRID: Colour = Colour("grid", 0xe4e8ec, 0x2a3038);
+pub(crate) const RULE: Colour = Colour("rule", 0xaab3bd, 0x55606c);
 /// The colours of the periods in a timeline. Text is legible on them, and the first four differ in greyscale.
-pub(super) const IDLE: Colour = Colour("idle", 0xe6eaee, 0x333b45);
-pub(super) const NORMAL: Colour = Colour("normal", 0xb0d5f1, 0x24618c);
-pub(super) const WARNING: Colour = Colour("warning", 0xe3b846, 0x80661a);
-pub(super) const GOOD: Colour = Colour("good", 0x4fb68f, 0x1b7053);
-pub(super) const BAD: Colour = Colour("bad", 0xf2a07b, 0xa8481c);
+pub(crate) const IDLE: Colour = Colour("idle", 0xe6eaee, 0x333b45);
+pub(crate) const NORMAL: Colour = Colour("normal", 0xb0d5f1, 0x24618c);
+pub(crate) const WARNING: Colour = Colour("warning", 0xe3b846, 0x80661a);
+pub(crate) const GOOD: Colour = Colour("good", 0x4fb68f, 0x1b7053);
+pub(crate) const BAD: Colour = Colour("bad", 0xf2a07b, 0xa8481c);
 /// The colours of series. Colour-blind readers can distinguish the first eight.
-pub(super) const PALETTE: [Colour; 12] = [
+pub(crate) const PALETTE: [Colour; 12] = [
     Colour("c0", 0x0072b2, 0x4db2ee),
     Colour("c1", 0xd55e00, 0xff9248),
     Colour("c2", 0x009e73, 0x35cf9f),
@@ -69,23 +69,23 @@ pub(super) const PALETTE: [Colour; 12] = [
 ];
 
 impl Colour {
-    pub(super) fn all() -> impl Iterator<Item = Self> {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
         [PAPER, INK, SOFT, GRID, RULE]
             .into_iter()
             .chain([IDLE, NORMAL, WARNING, GOOD, BAD])
             .chain(PALETTE)
     }
 
-    pub(super) fn variable(self) -> &'static str {
+    pub(crate) fn variable(self) -> &'static str {
         self.0
     }
 
     /// The colour as plotters writes it.
-    pub(super) fn hex(self) -> String {
+    pub(crate) fn hex(self) -> String {
         format!("#{:06X}", self.1)
     }
 
-    pub(super) fn dark_hex(self) -> String {
+    pub(crate) fn dark_hex(self) -> String {
         format!("#{:06x}", self.2)
     }
 
@@ -101,20 +101,20 @@ impl Colour {
 
 /// The fonts that are compiled into the program. All text is measured with them, and PDF files embed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Font {
+pub(crate) enum Font {
     Regular,
     Bold,
 }
 
 impl Font {
-    pub(super) fn data(self) -> &'static [u8] {
+    pub(crate) fn data(self) -> &'static [u8] {
         match self {
             Self::Regular => dejavu::sans_condensed::regular(),
             Self::Bold => dejavu::sans_condensed::bold(),
         }
     }
 
-    pub(super) fn face(self) -> &'static Face<'static> {
+    pub(crate) fn face(self) -> &'static Face<'static> {
         static FACES: LazyLock<[Face<'static>; 2]> = LazyLock::new(|| {
             let parse = |font: Font| Face::parse(font.data(), 0).expect("the font is valid");
             [Font::Regular, Font::Bold].map(parse)
@@ -123,28 +123,28 @@ impl Font {
     }
 
     /// The glyph of a letter, or an empty box if the font has none.
-    pub(super) fn glyph(self, letter: char) -> GlyphId {
+    pub(crate) fn glyph(self, letter: char) -> GlyphId {
         self.face().glyph_index(letter).unwrap_or_default()
     }
 
     /// The width of a letter, as a multiple of the font size.
-    pub(super) fn advance(self, letter: char) -> f32 {
+    pub(crate) fn advance(self, letter: char) -> f32 {
         let advance = self.face().glyph_hor_advance(self.glyph(letter));
         f32::from(advance.unwrap_or(0)) / f32::from(self.face().units_per_em())
     }
 
-    pub(super) fn width(self, text: &str) -> f64 {
+    pub(crate) fn width(self, text: &str) -> f64 {
         let advances = text.chars().map(|letter| self.advance(letter));
         FONT_SIZE * f64::from(advances.sum::<f32>())
     }
 
-    pub(super) fn widest(self, texts: impl IntoIterator<Item = impl AsRef<str>>) -> f64 {
+    pub(crate) fn widest(self, texts: impl IntoIterator<Item = impl AsRef<str>>) -> f64 {
         let widths = texts.into_iter().map(|text| self.width(text.as_ref()));
         widths.fold(0.0, f64::max)
     }
 
     /// Breaks a text between words into lines of at most `width`.
-    pub(super) fn wrap(self, text: &str, width: f64) -> Vec<String> {
+    pub(crate) fn wrap(self, text: &str, width: f64) -> Vec<String> {
         let mut lines: Vec<String> = Vec::new();
         for word in text.split_whitespace() {
             match lines.last_mut() {
@@ -169,35 +169,35 @@ impl Font {
 
 /// The rectangle between the axes of a chart.
 #[derive(Clone, Debug)]
-pub(super) struct Frame {
-    pub(super) left: f64,
-    pub(super) right: f64,
-    pub(super) top: f64,
-    pub(super) bottom: f64,
-    pub(super) x: Ruler,
-    pub(super) y: Ruler,
+pub(crate) struct Frame {
+    pub(crate) left: f64,
+    pub(crate) right: f64,
+    pub(crate) top: f64,
+    pub(crate) bottom: f64,
+    pub(crate) x: Ruler,
+    pub(crate) y: Ruler,
 }
 
 impl Frame {
-    pub(super) fn x_of(&self, value: f64) -> f64 {
+    pub(crate) fn x_of(&self, value: f64) -> f64 {
         self.left + (self.right - self.left) * self.x.fraction(value)
     }
 
-    pub(super) fn y_of(&self, value: f64) -> f64 {
+    pub(crate) fn y_of(&self, value: f64) -> f64 {
         self.bottom - (self.bottom - self.top) * self.y.fraction(value)
     }
 }
 
 /// Whether a frame has a horizontal axis of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Foot {
+pub(crate) enum Foot {
     Axis,
     /// It shares the axis of a frame below it.
     Shared,
 }
 
 /// A figure that is being drawn.
-pub(super) struct Canvas<'a> {
+pub(crate) struct Canvas<'a> {
     area: DrawingArea<SVGBackend<'a>, Shift>,
     width: f64,
 }
@@ -205,7 +205,7 @@ pub(super) struct Canvas<'a> {
 impl Canvas<'_> {
     /// Draws the grid and the axes, with their labels and titles. A horizontal axis needs [`TICK_LABELS`] below the
     /// frame, and a [`LINE`] more if it has a title.
-    pub(super) fn axes(&self, frame: &Frame, foot: Foot) {
+    pub(crate) fn axes(&self, frame: &Frame, foot: Foot) {
         let below = match foot {
             Foot::Axis => TICK_LABELS,
             Foot::Shared => 0.0,
@@ -244,7 +244,7 @@ impl Canvas<'_> {
     }
 
     /// Draws a line of text whose middle is at the height of `point`.
-    pub(super) fn text(&self, text: &str, point: Point, anchor: HPos, font: Font, colour: Colour) {
+    pub(crate) fn text(&self, text: &str, point: Point, anchor: HPos, font: Font, colour: Colour) {
         if !text.is_empty() {
             let style = font.style(colour).pos(Pos::new(anchor, VPos::Center));
             drawn(self.area.draw_text(&typeset(text), &style, at(point)));
@@ -252,46 +252,46 @@ impl Canvas<'_> {
     }
 
     /// Draws lines of text at the left edge, from `top` downwards.
-    pub(super) fn paragraph(&self, lines: &[String], top: f64, font: Font, colour: Colour) {
+    pub(crate) fn paragraph(&self, lines: &[String], top: f64, font: Font, colour: Colour) {
         for (index, line) in lines.iter().enumerate() {
             let y = top + LINE * (index as f64 + 0.5);
             self.text(line, (0.0, y), HPos::Left, font, colour);
         }
     }
 
-    pub(super) fn line(&self, points: &[Point], colour: Colour, width: f64) {
+    pub(crate) fn line(&self, points: &[Point], colour: Colour, width: f64) {
         let path = PathElement::new(all_at(points), colour.stroke(width));
         drawn(self.area.draw(&path));
     }
 
     /// Draws a line whose dashes and gaps have the lengths in `pattern`, in turn. An empty pattern gives a solid line.
-    pub(super) fn dashes(&self, points: &[Point], colour: Colour, width: f64, pattern: &[f64]) {
+    pub(crate) fn dashes(&self, points: &[Point], colour: Colour, width: f64, pattern: &[f64]) {
         for dash in dashes_along(points, pattern) {
             self.line(&dash, colour, width);
         }
     }
 
-    pub(super) fn rectangle(&self, top_left: Point, bottom_right: Point, colour: Colour) {
+    pub(crate) fn rectangle(&self, top_left: Point, bottom_right: Point, colour: Colour) {
         let corners = [at(top_left), at(bottom_right)];
         let rectangle = Rectangle::new(corners, colour.rgb().filled());
         drawn(self.area.draw(&rectangle));
     }
 
     /// Draws the border of a rectangle. It is a line, because plotters ignores the stroke width of a rectangle.
-    pub(super) fn outline(&self, (left, top): Point, (right, bottom): Point, colour: Colour) {
+    pub(crate) fn outline(&self, (left, top): Point, (right, bottom): Point, colour: Colour) {
         // The ends meet in the middle of a side, so that all four corners are joined.
         let start = (left, f64::midpoint(top, bottom));
         let corners = [(left, top), (right, top), (right, bottom), (left, bottom)];
         self.line(&[&[start][..], &corners, &[start]].concat(), colour, 0.9);
     }
 
-    pub(super) fn disc(&self, centre: Point, radius: f64, colour: Colour) {
+    pub(crate) fn disc(&self, centre: Point, radius: f64, colour: Colour) {
         let disc = Circle::new(at(centre), units(radius), colour.rgb().filled());
         drawn(self.area.draw(&disc));
     }
 
     /// Fills a polygon whose corners are given relative to `centre`, in multiples of `radius`.
-    pub(super) fn polygon(&self, centre: Point, corners: &[Point], radius: f64, colour: Colour) {
+    pub(crate) fn polygon(&self, centre: Point, corners: &[Point], radius: f64, colour: Colour) {
         let place = |&(x, y): &Point| at((centre.0 + radius * x, centre.1 + radius * y));
         let corners = Vec::from_iter(corners.iter().map(place));
         drawn(
@@ -303,7 +303,7 @@ impl Canvas<'_> {
 
 /// A finished figure.
 #[derive(Debug)]
-pub(super) struct Figure {
+pub(crate) struct Figure {
     /// The text that screen readers use.
     label: String,
     /// The size with the margin.
@@ -313,7 +313,7 @@ pub(super) struct Figure {
 }
 
 impl Figure {
-    pub(super) fn draw(label: &str, size: (f64, f64), draw: impl FnOnce(&Canvas<'_>)) -> Self {
+    pub(crate) fn draw(label: &str, size: (f64, f64), draw: impl FnOnce(&Canvas<'_>)) -> Self {
         let size = (size.0.ceil(), size.1.ceil());
         let (width, height) = at(size);
         let mut svg = String::new();
@@ -341,30 +341,45 @@ impl Figure {
         }
     }
 
+    /// The figure with a red warning, if there is one, in a line of its own below all else.
+    pub(crate) fn stamped(mut self, warning: Option<&str>) -> Self {
+        if let Some((warning, end)) = warning.zip(self.content.rfind("</svg>")) {
+            let (x, y) = at((0.0, self.size.1 - 2.0 * MARGIN + FONT_SIZE));
+            let size = units(FONT_SIZE);
+            let style = format!("font-size=\"{size}\" fill=\"#d00000\" font-weight=\"bold\"");
+            self.content.insert_str(
+                end,
+                &format!("<text x=\"{x}\" y=\"{y}\" {style}>{warning}</text>"),
+            );
+            self.size.1 += LINE;
+        }
+        self
+    }
+
     /// An element for a page. It shrinks with the page, and grows only a little.
-    pub(super) fn element(&self) -> String {
+    pub(crate) fn element(&self) -> String {
         let most = (1.1 * self.size.0).round();
         self.svg(&format!("style=\"max-width:{most}px\""), 0.0)
     }
 
     /// An element that is as wide as the page.
-    pub(super) fn full_width_element(&self) -> String {
+    pub(crate) fn full_width_element(&self) -> String {
         self.svg("", 0.0)
     }
 
     /// An SVG file with a white background.
-    pub(super) fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         self.file_on("#fff")
     }
 
     /// An SVG file with a CSS colour as its background.
-    pub(super) fn file_on(&self, background: &str) -> String {
+    pub(crate) fn file_on(&self, background: &str) -> String {
         self.padded_file(background, 0.0)
     }
 
     /// An SVG file that is light or dark as the reader's system prefers. It has a background of its own, because the
     /// page around it may have the other theme.
-    pub(super) fn card(&self, padding: f64) -> String {
+    pub(crate) fn card(&self, padding: f64) -> String {
         let rules = |colour: Colour| {
             let (light, dark) = (colour.hex(), colour.dark_hex());
             ["fill", "stroke"].map(|paint| format!("[{paint}=\"{light}\"]{{{paint}:{dark}}}"))
@@ -442,7 +457,7 @@ fn drawn<T>(result: Result<T, impl Debug>) -> T {
 
 /// The nearest integer.
 #[expect(clippy::cast_possible_truncation, reason = "figures are small")]
-pub(super) fn whole(value: f64) -> i32 {
+pub(crate) fn whole(value: f64) -> i32 {
     value.round() as i32
 }
 

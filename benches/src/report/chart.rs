@@ -105,23 +105,43 @@ pub(crate) struct Chart {
     pub(crate) series: Vec<Series>,
     /// Vertical lines, each with its position on the horizontal axis and its label.
     pub(crate) marks: Vec<(f64, String)>,
+    /// Sentences below the plot.
+    pub(crate) notes: Vec<String>,
 }
 
 impl Chart {
+    /// A chart without a title, marks and notes.
+    pub(crate) fn new((width, height): (f64, f64), x: Axis, y: Axis, series: Vec<Series>) -> Self {
+        Self {
+            title: String::new(),
+            width,
+            height,
+            x,
+            y,
+            series,
+            marks: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
     /// An element for a page, which shows the title itself.
     pub(crate) fn svg(&self) -> String {
         self.figure("").element()
     }
 
-    /// An SVG file. It has the title as its heading, unless the axis or the legend says the same.
-    pub(super) fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
+        self.titled().file()
+    }
+
+    /// The figure with the title as its heading, unless the axis or the legend says the same.
+    pub(crate) fn titled(&self) -> Figure {
         let is_in_legend = |series: &Series| look::label(&series.name) == self.title;
         let is_repeated = self.title == self.y.title || self.series.iter().any(is_in_legend);
         let heading = if is_repeated { "" } else { &self.title };
-        self.figure(heading).file()
+        self.figure(heading)
     }
 
-    /// Draws, from top to bottom: the heading, the legend, the labels of the marks, and the plot.
+    /// Draws, from top to bottom: the heading, the legend, the labels of the marks, the plot, and the notes.
     fn figure(&self, heading: &str) -> Figure {
         let entries = self.entries();
         let legend = Legend::new(&entries, self.width);
@@ -141,12 +161,19 @@ impl Chart {
         } else {
             &self.title
         };
-        let height = frame.bottom + TICK_LABELS + LINE + 2.0;
+        let notes: Vec<_> = self
+            .notes
+            .iter()
+            .flat_map(|note| Font::Regular.wrap(note, width))
+            .collect();
+        let notes_top = frame.bottom + TICK_LABELS + LINE + 2.0;
+        let height = notes_top + LINE * notes.len() as f64;
         Figure::draw(label, (width, height), |canvas| {
             canvas.paragraph(&heading, 0.0, Font::Bold, INK);
             legend.draw(canvas, (frame.left.min(width - legend.width()), legend_top));
             canvas.axes(&frame, Foot::Axis);
             draw_marks(canvas, &marks, &frame);
+            canvas.paragraph(&notes, notes_top, Font::Regular, SOFT);
             for (index, series) in self.series.iter().enumerate() {
                 let turn = index as f64 / self.series.len() as f64;
                 series.draw(canvas, &frame, entries[index].1, turn);
@@ -155,7 +182,7 @@ impl Chart {
     }
 
     /// The label and the look of each series.
-    pub(super) fn entries(&self) -> Vec<(String, Look)> {
+    pub(crate) fn entries(&self) -> Vec<(String, Look)> {
         let lines = Vec::from_iter(
             self.series
                 .iter()
@@ -376,6 +403,7 @@ mod tests {
                 ranges: Vec::new(),
             }],
             marks: Vec::new(),
+            notes: Vec::new(),
         }
     }
 

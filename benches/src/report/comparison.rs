@@ -5,49 +5,60 @@ use super::{INVALID, Table, number};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
 use crate::record::row::{GENERATOR_BOUND, SATURATED_ROUNDS};
-use crate::record::{MetricKind, Row, distinct};
+use crate::record::{MetricKind, Row, Scale, Unit, distinct};
 use crate::server::Kind;
 
 /// The values of one metric for all systems in all scenarios.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Comparison {
+pub(crate) struct Comparison {
     /// The name of the metric, with its unit.
-    pub(super) label: String,
-    pub(super) kind: MetricKind,
+    pub(crate) label: String,
+    pub(crate) kind: MetricKind,
+    pub(crate) unit: Unit,
+    pub(crate) scale: Scale,
     /// A line for each scenario.
-    pub(super) lines: Vec<Line>,
+    pub(crate) lines: Vec<Line>,
+    pub(crate) gaps: Vec<Gap>,
+}
+
+/// A measurement that has failed or is invalid.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Gap {
+    pub(crate) system: String,
+    pub(crate) scenario: Scenario,
+    pub(crate) reason: String,
 }
 
 /// One scenario and the results of all systems.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Line {
+pub(crate) struct Line {
     /// The parameters in which this scenario differs from the other scenarios.
-    pub(super) scenario: Scenario,
-    pub(super) scores: Vec<Score>,
+    pub(crate) scenario: Scenario,
+    pub(crate) scores: Vec<Score>,
 }
 
 /// The results of one system in one scenario.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Score {
-    pub(super) system: String,
-    pub(super) kind: Kind,
+pub(crate) struct Score {
+    pub(crate) system: String,
+    pub(crate) kind: Kind,
     /// The compared parameters that apply to the system.
     settings: Vec<String>,
     /// One value for each round.
-    pub(super) values: Vec<f64>,
-    pub(super) stats: Stats,
+    pub(crate) values: Vec<f64>,
+    pub(crate) stats: Stats,
     /// The ends of the error bar: the confidence interval of the median.
-    pub(super) interval: Option<Interval>,
+    pub(crate) interval: Option<Interval>,
     /// An invalid score is not ranked or drawn.
-    pub(super) is_invalid: bool,
+    pub(crate) is_invalid: bool,
     /// Whether the server did not keep up with the offered load in half of the rounds or more.
-    pub(super) is_saturated: bool,
+    pub(crate) is_saturated: bool,
     /// Whether the value is a rate that the load generator has limited in some round.
     is_generator_bound: bool,
 }
 
 /// One comparison for each metric by which the systems are ranked; details get none.
-pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
+pub(crate) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
     let metrics = rows.iter().flat_map(|row| &row.metrics);
     let ranked = metrics.filter(|one| one.kind.is_ranked());
     let labels = distinct(ranked.map(|one| &one.label));
@@ -56,7 +67,7 @@ pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
 }
 
 /// The comparison by one metric, which may be a detail; `None` if no row has it.
-pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
+pub(crate) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
     let score = |row: &Row| {
         let metric = row.metrics.iter().find(|one| one.label == label)?;
         let values = &metric.values;
@@ -68,8 +79,7 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
             stats: Stats::of(values.iter().copied()),
             interval: Interval::of_median(values),
             is_invalid: row.invalid.is_some(),
-            is_saturated: 2.0 * row.value_of(SATURATED_ROUNDS).unwrap_or(0.0)
-                >= values.len() as f64,
+            is_saturated: 2.0 * row.get(SATURATED_ROUNDS).unwrap_or(0.0) >= values.len() as f64,
             is_generator_bound: metric.kind == MetricKind::HigherIsBetter
                 && row.notes.iter().any(|note| note == GENERATOR_BOUND),
         })
@@ -82,31 +92,43 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
         (!scores.is_empty()).then_some(Line { scenario, scores })
     };
 
+    let gap = |row: &Row| {
+        Some(Gap {
+            reason: row.invalid.clone()?,
+            system: row.system.clone(),
+            scenario: row.scenario.clone(),
+        })
+    };
+
     let mut metrics = rows.iter().flat_map(|row| &row.metrics);
+    let first = metrics.find(|one| one.label == label)?;
     let scenarios = distinct(rows.iter().map(|row| &row.scenario));
     Some(Comparison {
         label: label.to_owned(),
-        kind: metrics.find(|one| one.label == label)?.kind,
+        kind: first.kind,
+        unit: first.unit(),
+        scale: first.scale(),
+        gaps: rows.iter().filter_map(gap).collect(),
         lines: scenarios.into_iter().filter_map(line).collect(),
     })
 }
 
 impl Comparison {
-    pub(super) fn is_higher_better(&self) -> bool {
+    pub(crate) fn is_higher_better(&self) -> bool {
         self.kind == MetricKind::HigherIsBetter
     }
 
-    pub(super) fn all_scores(&self) -> impl Iterator<Item = &Score> + Clone {
+    pub(crate) fn all_scores(&self) -> impl Iterator<Item = &Score> + Clone {
         self.lines.iter().flat_map(|line| &line.scores)
     }
 
     /// The names of all systems, in the order of their first line.
-    pub(super) fn system_names(&self) -> Vec<&str> {
+    pub(crate) fn system_names(&self) -> Vec<&str> {
         distinct(self.all_scores().map(|score| score.system.as_str()))
     }
 
     /// The scenario of a line, for the title of a figure.
-    pub(super) fn titled(&self, line: &Line) -> Scenario {
+    pub(crate) fn titled(&self, line: &Line) -> Scenario {
         without_paths(
             &line.scenario,
             self.lines.iter().map(|other| &other.scenario),
@@ -114,7 +136,7 @@ impl Comparison {
     }
 
     /// The names of the numeric parameters that any of the systems has.
-    pub(super) fn setting_names(&self) -> Vec<String> {
+    pub(crate) fn setting_names(&self) -> Vec<String> {
         let settings = self
             .all_scores()
             .flat_map(|score| score.numeric_settings().0);
@@ -132,7 +154,7 @@ impl Comparison {
 
     /// Sorts the results for one scenario, the best first. Leaves out invalid rows, null responders and reference
     /// policies. Empty for a detail, if a system has too few rounds, and if a value is only a lower bound.
-    pub(super) fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
+    pub(crate) fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
         let competes = |score: &&Score| !score.kind.is_null() && !score.is_invalid;
         let mut ranked = Vec::from_iter(line.scores.iter().filter(competes));
         let proves_nothing =
@@ -172,13 +194,13 @@ impl Comparison {
     }
 
     /// How many times better Dovetail is than the best other server.
-    pub(super) fn speedup(&self, line: &Line) -> Option<f64> {
+    pub(crate) fn speedup(&self, line: &Line) -> Option<f64> {
         let (own, peer) = self.rivals(line)?;
         self.times_better(own, peer)
     }
 
     /// The speedup as text, with "(n.s.)" if the difference is not significant.
-    pub(super) fn speedup_text(&self, line: &Line) -> Option<String> {
+    pub(crate) fn speedup_text(&self, line: &Line) -> Option<String> {
         let (own, peer) = self.rivals(line)?;
         let mark = if is_noise(&own.values, &peer.values) {
             " (n.s.)"
@@ -207,7 +229,7 @@ impl Comparison {
 
     /// A table with a line for each scenario and a column for each system. If there are enough rounds,
     /// the first columns name the best system, and compare Dovetail with the best peer (above 1, Dovetail is better).
-    pub(super) fn to_table(&self) -> Table {
+    pub(crate) fn to_table(&self) -> Table {
         let systems = self.system_names();
         let has_verdict = self.lines.iter().any(|line| !self.verdict(line).is_empty());
         let has_peers = self.lines.iter().any(|line| self.speedup(line).is_some());
@@ -230,7 +252,7 @@ impl Comparison {
 
 impl Score {
     /// The compared parameters of the system that are numbers, such as `kin=0.1`.
-    pub(super) fn numeric_settings(&self) -> Scenario {
+    pub(crate) fn numeric_settings(&self) -> Scenario {
         let mut settings = Scenario::from(self.settings.clone());
         settings
             .0
@@ -239,13 +261,13 @@ impl Score {
     }
 
     /// Why the value is only a lower bound.
-    pub(super) fn limit(&self) -> Option<&'static str> {
+    pub(crate) fn limit(&self) -> Option<&'static str> {
         let saturated = self.is_saturated.then_some("saturated");
         saturated.or(self.is_generator_bound.then_some(GENERATOR_BOUND))
     }
 
     /// The ends of the error bar; both are the median if there is no interval.
-    pub(super) fn error_bar(&self) -> (f64, f64) {
+    pub(crate) fn error_bar(&self) -> (f64, f64) {
         let median = self.stats.median;
         self.interval
             .map_or((median, median), |interval| (interval.low, interval.high))
@@ -253,7 +275,7 @@ impl Score {
 }
 
 impl Line {
-    pub(super) fn score_of(&self, system: &str) -> Option<&Score> {
+    pub(crate) fn score_of(&self, system: &str) -> Option<&Score> {
         self.scores.iter().find(|score| score.system == system)
     }
 }
@@ -337,7 +359,7 @@ mod tests {
         rows[2].invalidate("errors");
         assert_eq!(lines(&rows)[0], "|best|dovetail|redis|redis-8");
         let mut rows = servers(5);
-        rows[1].total(SATURATED_ROUNDS, 5.0);
+        rows[1].put(SATURATED_ROUNDS, 5.0);
         assert_eq!(lines(&rows)[1], "get|2.00|5.00 saturated|3.00");
     }
 

@@ -2,89 +2,164 @@
 //! record.
 
 use super::chart::{Axis, Chart, HALF, Series, WIDE, decades, micros, plain, short};
-use super::comparison::{Comparison, Line, Score};
+use super::comparison::{Comparison, Gap, Line, Score};
 use super::look::{self, PROJECTED, SATURATED};
 use super::title::without_paths;
-use super::traces::figure_title;
-use super::{INVALID, sweeps, thousands};
+use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
-use crate::parameters::{Scenario, number};
-use crate::record::{Curve, Plot, Row, distinct};
+use crate::parameters::Scenario;
+use crate::record::row::TRACE;
+use crate::record::{Curve, Plot, Row, Scale, distinct};
 
 /// A parameter needs at least this many values to become the horizontal axis of a line chart.
-const POINTS: usize = 3;
+pub(crate) const POINTS: usize = 3;
 
-/// The horizontal axis is logarithmic if its last value is at least this many times the first.
+/// The parameter with the offered load.
+const RATE: &str = "rate";
+
+/// An axis is logarithmic if its last value is at least this many times the first.
 const WIDE_RANGE: f64 = 20.0;
 
 /// Plots a comparison over the numeric parameter with the most values: a line for each system, and a chart for each
 /// combination of the other parameters. `None` if no parameter has enough values.
-pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
-    let parts = sweeps::by_kind_of_size(comparison, POINTS);
-    let charts: Vec<_> = parts.iter().map(over_one_axis).collect::<Option<_>>()?;
-    (!charts.is_empty()).then(|| charts.concat())
-}
-
-fn over_one_axis(comparison: &Comparison) -> Option<Vec<Chart>> {
+pub(crate) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let params = comparison.lines.first()?.scenario.0.iter();
     let numbers = params.filter_map(|(param, _)| Some((param, numeric_values(comparison, param)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
     let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
-    let x = axis_through(axis_title(param), values);
+    let x = match axis_through(axis_title(param), values) {
+        x if param == RATE && !x.is_log => Axis::from_zero(&x.title, x.marked),
+        x => x,
+    };
 
-    let titles = distinct(comparison.lines.iter().map(|line| chart_title(line, param)));
-    let charts = titles
-        .into_iter()
-        .map(|title| chart_over(comparison, param, &x, title));
-    Some(charts.collect())
+    let others = distinct(
+        comparison
+            .lines
+            .iter()
+            .map(|line| line.scenario.only(|other| other != param)),
+    );
+    Some(
+        others
+            .iter()
+            .map(|others| chart_over(comparison, param, &x, others))
+            .collect(),
+    )
 }
 
 /// The different values of a parameter, sorted. `None` unless it is a number in every scenario.
 fn numeric_values(comparison: &Comparison, param: &str) -> Option<Vec<f64>> {
-    let values = comparison
+    let mut values: Vec<f64> = comparison
         .lines
         .iter()
-        .map(|line| number(line.scenario.given(param)?));
-    let mut values: Vec<f64> = values.collect::<Option<_>>()?;
+        .map(|line| line.scenario.number(param))
+        .collect::<Option<_>>()?;
     values.sort_by(f64::total_cmp);
     Some(distinct(values))
 }
 
-/// The title of the chart over `param` that shows `line`: the values of all other parameters.
-fn chart_title(line: &Line, param: &str) -> String {
-    line.scenario.only(|other| other != param).short_name()
-}
-
-/// The chart over `param` for the scenarios with this `title`.
-fn chart_over(comparison: &Comparison, param: &str, x: &Axis, title: String) -> Chart {
-    let lines = comparison.lines.iter();
-    let lines = Vec::from_iter(lines.filter(|line| chart_title(line, param) == title));
+/// The chart over `param` for the scenarios that have these values of the `others`.
+fn chart_over(comparison: &Comparison, param: &str, x: &Axis, others: &Scenario) -> Chart {
+    let is_shown = |scenario: &Scenario| scenario.only(|other| other != param) == *others;
+    let lines: Vec<_> = comparison
+        .lines
+        .iter()
+        .filter(|line| is_shown(&line.scenario))
+        .collect();
     let title = comparison
         .titled(lines[0])
         .only(|other| other != param)
         .short_name();
-    if param == "rate" {
-        return against_load(comparison, title, &lines);
-    }
 
     let mut series = Vec::new();
+    let mut notes = Vec::new();
     for (colour, system) in comparison.system_names().into_iter().enumerate() {
-        series.push(line_of(
-            system,
-            colour,
-            lines.iter().copied(),
-            system,
-            param,
-        ));
+        let whole = line_of(system, colour, lines.iter().copied(), system, param);
+        let gaps = comparison
+            .gaps
+            .iter()
+            .filter(|gap| gap.system == system && is_shown(&gap.scenario));
+        notes.extend(reason_for_end(&whole, param, gaps));
+
+        let saturated: Vec<_> = lines
+            .iter()
+            .filter(|line| {
+                line.score_of(system)
+                    .is_some_and(|score| score.is_saturated)
+            })
+            .filter_map(|line| line.scenario.number(param))
+            .collect();
+        series.extend(dotted_where_saturated(whole, system, &saturated));
     }
+
+    let size = match (param, title.as_str()) {
+        (RATE, "") => (WIDE, 240.0),
+        (RATE, _) => (HALF, 240.0),
+        _ => (HALF, 210.0),
+    };
+    let y = axis_of(comparison, &series);
     Chart {
-        y: Axis::fitted(&comparison.label, drawn_values(&series)),
-        series,
         title,
-        width: HALF,
-        height: 210.0,
-        x: x.clone(),
-        marks: Vec::new(),
+        notes,
+        ..Chart::new(size, x.clone(), y, series)
+    }
+}
+
+/// Says why a line ends early, if one of the `gaps` of its system follows its last point.
+fn reason_for_end<'a>(
+    line: &Series,
+    param: &str,
+    gaps: impl Iterator<Item = &'a Gap>,
+) -> Option<String> {
+    let last = line.points.iter().rfind(|point| !point.1.is_nan())?.0;
+    let (_, gap) = gaps
+        .filter_map(|gap| Some((gap.scenario.number(param)?, gap)))
+        .filter(|&(x, _)| x > last)
+        .min_by(|one, other| one.0.total_cmp(&other.0))?;
+    let (value, reason) = (gap.scenario.given(param)?, gap.reason.lines().next()?);
+    Some(format!(
+        "{} has no result from {param}={value} on: {reason}",
+        look::label(&gap.system)
+    ))
+}
+
+/// The line of `system`, and a dotted one that replaces it around the `saturated` positions, if it has any.
+fn dotted_where_saturated(mut solid: Series, system: &str, saturated: &[f64]) -> Vec<Series> {
+    let is_dotted = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
+    if !solid.points.iter().any(is_dotted) {
+        return vec![solid];
+    }
+
+    let mut dotted = Series {
+        name: format!("{system}{SATURATED}"),
+        ..solid.clone()
+    };
+    for (index, point) in dotted.points.iter_mut().enumerate() {
+        // The dots begin at the neighbours of a saturated point.
+        let mut around = solid
+            .points
+            .iter()
+            .take(index + 2)
+            .skip(index.saturating_sub(1));
+        if !around.any(is_dotted) {
+            point.1 = f64::NAN;
+        }
+    }
+    for point in solid.points.iter_mut().filter(|point| is_dotted(point)) {
+        point.1 = f64::NAN;
+    }
+    vec![solid, dotted]
+}
+
+/// The vertical axis. It is logarithmic if the metric asks for that, or is a time with a wide range.
+fn axis_of(comparison: &Comparison, series: &[Series]) -> Axis {
+    let values = drawn_values(series);
+    let Stats { low, high, .. } = Stats::of(values.iter().copied());
+    let is_wide = comparison.unit.is_time() && high >= WIDE_RANGE * low;
+    match decades(values.iter().copied()) {
+        Some(range) if low > 0.0 && (is_wide || comparison.scale == Scale::Logarithmic) => {
+            logarithmic(&comparison.label, range)
+        }
+        _ => Axis::fitted(&comparison.label, values),
     }
 }
 
@@ -108,33 +183,32 @@ fn axis_through(title: &str, values: Vec<f64>) -> Axis {
 }
 
 /// Plots a comparison over each parameter of the systems that has enough values, such as `kin` of the policy `2q`: a
-/// chart for each scenario. `common` has the parameters that all scenarios share.
-pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario) -> Vec<Chart> {
+/// chart for each scenario. `common` has the parameters that all scenarios share. `title` names a scenario.
+pub(crate) fn of_sweeps(
+    comparison: &Comparison,
+    common: &Scenario,
+    title: impl Fn(Scenario) -> String,
+) -> Vec<Chart> {
     let mut charts = Vec::new();
     for param in comparison.setting_names() {
         for line in &comparison.lines {
-            let value = |score: &Score| number(score.numeric_settings().given(&param)?);
+            let value = |score: &Score| score.numeric_settings().number(&param);
             let mut values = distinct(line.scores.iter().filter_map(value));
             if values.len() < POINTS {
                 continue;
             }
             values.sort_by(f64::total_cmp);
 
-            let mut scenario = without_paths(&common.only(|other| other == "trace"), [].iter());
+            let mut scenario = without_paths(&common.only(|other| other == TRACE), [].iter());
             scenario.0.extend(comparison.titled(line).0);
-            scenario.0.extend(common.only(|other| other == "cache").0);
 
             let x = axis_through(&format!("parameter {param}"), values);
             let series = lines_of_sweep(line, &param, x.range);
-            let title = format!("{}, by {param}", figure_title(&scenario));
+            let title = format!("{}, by {param}", title(scenario));
+            let y = axis_of(comparison, &series);
             charts.push(Chart {
                 title: title.trim_start_matches(", ").to_owned(),
-                width: HALF,
-                height: 210.0,
-                x,
-                y: Axis::fitted(&comparison.label, drawn_values(&series)),
-                series,
-                marks: Vec::new(),
+                ..Chart::new((HALF, 210.0), x, y, series)
             });
         }
     }
@@ -160,7 +234,7 @@ fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64)) -> Vec<Series> {
         let mut points = Vec::new();
         for score in line.scores.iter().filter(|score| name_of(score) == name) {
             let at = |x| Point::new(x, score.stats.median, score.error_bar(), score.is_invalid);
-            match score.numeric_settings().given(param).and_then(number) {
+            match score.numeric_settings().number(param) {
                 Some(value) => points.push(at(value)),
                 None => references.push((name.clone(), vec![at(range.0), at(range.1)])),
             }
@@ -179,6 +253,7 @@ fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64)) -> Vec<Series> {
 /// The title of an axis that shows a parameter, with its unit.
 fn axis_title(param: &str) -> &str {
     match param {
+        RATE => "offered load, requests/s",
         "idle" => "idle connections",
         "pipeline" => "pipeline depth, requests",
         "bytes" => "value size, bytes",
@@ -186,73 +261,16 @@ fn axis_title(param: &str) -> &str {
     }
 }
 
-/// Plots `lines` against the parameter `rate`. The line of a system is dotted where it is saturated. Latencies have a
-/// logarithmic axis.
-fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Chart {
-    let rate = |line: &&Line| line.scenario.number_of("rate");
-    let mut series = Vec::new();
-    for (colour, system) in comparison.system_names().into_iter().enumerate() {
-        let mut solid = line_of(system, colour, lines.iter().copied(), system, "rate");
-        let is_saturated = |line: &&&Line| {
-            line.score_of(system)
-                .is_some_and(|score| score.is_saturated)
-        };
-        let saturated = Vec::from_iter(lines.iter().filter(is_saturated).map(rate));
-        let is_dotted = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
-        let mut dotted = Series {
-            name: format!("{system}{SATURATED}"),
-            ..solid.clone()
-        };
-
-        for (index, point) in dotted.points.iter_mut().enumerate() {
-            // The dots begin at the neighbours of a saturated point.
-            let mut around = solid
-                .points
-                .iter()
-                .take(index + 2)
-                .skip(index.saturating_sub(1));
-            if !around.any(is_dotted) {
-                point.1 = f64::NAN;
-            }
-        }
-        let has_dots = solid.points.iter().any(is_dotted);
-        for point in solid.points.iter_mut().filter(|point| is_dotted(point)) {
-            point.1 = f64::NAN;
-        }
-        series.push(solid);
-        if has_dots {
-            series.push(dotted);
-        }
-    }
-
-    let mut y = Axis::fitted(&comparison.label, drawn_values(&series));
-    if comparison.label.ends_with("latency, us")
-        && let Some(range) = decades(drawn_values(&series))
-    {
-        y = logarithmic(y, range);
-    }
-
-    Chart {
-        width: if title.is_empty() { WIDE } else { HALF },
-        height: 240.0,
-        title,
-        x: Axis::from_zero("offered load, requests/s", lines.iter().map(rate)),
-        y,
-        series,
-        marks: Vec::new(),
-    }
-}
-
 /// Plots a comparison over `param` in a single chart: a line for each system in each combination of the other
 /// parameters. `None` if `param` has fewer than two values.
-pub(super) fn all_in_one(
+pub(crate) fn all_in_one(
     comparison: &Comparison,
     param: &str,
     log_x: bool,
     log_y: bool,
 ) -> Option<Chart> {
     let lines = || comparison.lines.iter();
-    let mut values = distinct(lines().map(|line| line.scenario.number_of(param)));
+    let mut values = distinct(lines().filter_map(|line| line.scenario.number(param)));
     values.sort_by(f64::total_cmp);
     let [first, .., last] = values[..] else {
         return None;
@@ -275,7 +293,7 @@ pub(super) fn all_in_one(
 
     let mut y = Axis::fitted(&comparison.label, drawn_values(&series));
     if log_y {
-        y = logarithmic(y, decades(drawn_values(&series))?);
+        y = logarithmic(&comparison.label, decades(drawn_values(&series))?);
     }
     let x = Axis {
         title: axis_title(param).to_owned(),
@@ -286,12 +304,7 @@ pub(super) fn all_in_one(
     };
     Some(Chart {
         title: comparison.label.clone(),
-        width: WIDE,
-        height: 300.0,
-        x,
-        y,
-        series,
-        marks: Vec::new(),
+        ..Chart::new((WIDE, 300.0), x, y, series)
     })
 }
 
@@ -309,13 +322,8 @@ fn drawn_values(lines: &[Series]) -> Vec<f64> {
     values
 }
 
-fn logarithmic(axis: Axis, range: (f64, f64)) -> Axis {
-    Axis {
-        is_log: true,
-        range,
-        label: |value| thousands(&plain(value)),
-        ..axis
-    }
+fn logarithmic(title: &str, range: (f64, f64)) -> Axis {
+    Axis::logarithmic(title, range, |value| thousands(&plain(value)))
 }
 
 /// The line of one system through `lines`, along the parameter `param`.
@@ -328,7 +336,7 @@ fn line_of<'a>(
 ) -> Series {
     let point = |line: &'a Line| {
         let score = line.score_of(system)?;
-        let x = line.scenario.number_of(param);
+        let x = line.scenario.number(param)?;
         Some(Point::new(
             x,
             score.stats.median,
@@ -372,7 +380,7 @@ fn through(name: &str, colour: usize, mut points: Vec<Point>) -> Series {
 }
 
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
-pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
+pub(crate) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
     // Each curve with its row, and with the plot and the scenario that select its group of charts.
     let mut curves = Vec::new();
     for row in rows {
@@ -461,7 +469,7 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
     let mut y = Axis::fitted(&plot.y, drawn_values(&lines));
     if plot.is_log {
         let range = decades(points().map(|point| point.1.max(1.0)));
-        y = logarithmic(y, range.unwrap_or((1.0, 10.0)));
+        y = logarithmic(&plot.y, range.unwrap_or((1.0, 10.0)));
     }
     if let Some(title) = plot.y.strip_suffix(", us") {
         y.title = title.to_owned();
@@ -470,12 +478,7 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
 
     let chart = |title: &str, height, series: &[Series]| Chart {
         title: title.to_owned(),
-        width: WIDE,
-        height,
-        x: x.clone(),
-        y: y.clone(),
-        series: series.to_vec(),
-        marks: Vec::new(),
+        ..Chart::new((WIDE, height), x.clone(), y.clone(), series.to_vec())
     };
     if plot.is_apart {
         let alone =
@@ -533,7 +536,7 @@ mod tests {
     fn latency_against_load_is_logarithmic_and_dotted_where_saturated() {
         let points = [("rate=1k", 20.0), ("rate=2k", 50.0), ("rate=3k", 9e4)];
         let mut rows = points.map(|(rate, us)| row(rate, "a", "p99 latency, us", &[us]));
-        rows[2].total(crate::record::row::SATURATED_ROUNDS, 1.0);
+        rows[2].put(crate::record::row::SATURATED_ROUNDS, 1.0);
         let chart = of_comparison(&comparisons(&rows)[0]).unwrap().remove(0);
         assert_eq!((chart.y.is_log, chart.y.range), (true, (10.0, 1e5)));
         let drawn = |line: &Series| format!("{}: {:?}", line.name, line.points);
@@ -549,7 +552,7 @@ mod tests {
         let mut rows = Vec::new();
         for (trace, least) in [("a", 20.0), ("b", 80.0)] {
             for size in [1.0, 2.0, 3.0] {
-                let scenario = format!("trace={trace} cache={size}%");
+                let scenario = format!("trace={trace} cache={size}");
                 rows.push(row(&scenario, "lru", "hit ratio, %", &[least + size]));
             }
         }
@@ -558,6 +561,20 @@ mod tests {
             .iter()
             .map(|chart| (chart.y.range.0.round(), chart.y.range.1.round()));
         assert_eq!(Vec::from_iter(ranges), [(21.0, 23.0), (81.0, 83.0)]);
+    }
+
+    #[test]
+    fn only_a_time_with_a_wide_range_gets_a_logarithmic_axis() {
+        for (label, last, is_log) in [
+            ("CPU time, us", 300.0, true),
+            ("CPU time, us", 9.0, false),
+            ("misses, %", 90.0, false),
+        ] {
+            let rows = [("n=1", 2.0), ("n=2", 3.0), ("n=3", last)]
+                .map(|(scenario, value)| row(scenario, "a", label, &[value]));
+            let charts = of_comparison(&comparisons(&rows)[0]).unwrap();
+            assert_eq!(charts[0].y.is_log, is_log, "{label} {last}");
+        }
     }
 
     #[test]

@@ -1,19 +1,20 @@
-//! The results as files for a paper: charts as SVG and PDF, tables as CSV and LaTeX.
+//! The results as files for a paper: charts as SVG and PDF, tables as CSV and LaTeX, and histograms.
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
 use super::bars::{self, Titles};
-use super::blocks::{Block, blocks, common_parameters};
+use super::blocks::{Block, blocks, common_parameters, shortened};
+use super::canvas::Figure;
 use super::chart::HALF;
 use super::screen::Screen;
 use super::title::without_paths;
 use super::{
-    Table, capital, lessons, overview, pdf, sweeps, timeline, traces, write_bytes, write_text,
+    Table, capital, lessons, overview, pdf, percentiles, timeline, write_bytes, write_text,
 };
-use crate::benchmarks::miss_ratio;
 use crate::escape::for_spreadsheet;
+use crate::record::row::TRACE;
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -24,9 +25,6 @@ const MAX_ROWS: usize = 42;
 
 /// The file with the warning about an unoptimized build. CSV has no comments that could carry it.
 const WARNING_FILE: &str = "UNOPTIMIZED.txt";
-
-/// The place and style of a warning on a figure, in the units of the canvas.
-const STAMP_STYLE: &str = r##"x="600" y="600" font-size="160" fill="#d00000" font-weight="bold""##;
 
 /// Writes the files of all sections into an existing folder.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
@@ -39,9 +37,9 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     }
 
     for experiment in lessons::experiments(record).unwrap_or_default() {
-        if let Some((name, svg)) = experiment.chart_file() {
+        if let Some((name, figure)) = experiment.chart_file() {
             let stamp = stamp_of(record, experiment.section, &name);
-            write_file(&folder.join(name), &stamped(svg, stamp))?;
+            write_file(&folder.join(name), &figure.stamped(stamp).file())?;
         }
     }
 
@@ -71,14 +69,9 @@ fn files_with_conditions(record: &Record, section: &Section) -> Vec<File> {
     }
     let conditions = lines.join("\n");
 
-    let mut marked = Vec::new();
-    for (title, ending, text) in files(section) {
-        let text = match ending {
-            "tex" => format!("% {}\n{text}", conditions.replace('\n', "\n% ")),
-            "svg" => stamped(text, stamp_of(record, section, &title)),
-            _ => text,
-        };
-        marked.push((title, ending, text));
+    let mut files = files(section, |title| stamp_of(record, section, title));
+    for (_, _, latex) in files.iter_mut().filter(|file| file.1 == "tex") {
+        latex.insert_str(0, &format!("% {}\n", conditions.replace('\n', "\n% ")));
     }
 
     let Section {
@@ -88,8 +81,8 @@ fn files_with_conditions(record: &Record, section: &Section) -> Vec<File> {
         ..
     } = section;
     let about = format!("{title}\n\n{text}\n\n{command}\n\n{conditions}\n");
-    marked.push(("conditions".to_owned(), "txt", about));
-    marked
+    files.push(("conditions".to_owned(), "txt", about));
+    files
 }
 
 /// The warning that the figure with this title needs, if any.
@@ -98,15 +91,11 @@ fn stamp_of(record: &Record, section: &Section, title: &str) -> Option<&'static 
         return Some("UNOPTIMIZED BUILD");
     }
     // Other programs cannot change a simulated miss ratio.
-    let is_timed = !section.is_sweep() || title.starts_with(miss_ratio::CPU);
-    (is_timed && section.load_warning().is_some()).then_some("DISTURBED RUN")
-}
-
-fn stamped(mut svg: String, stamp: Option<&str>) -> String {
-    if let Some((stamp, end)) = stamp.zip(svg.rfind("</svg>")) {
-        svg.insert_str(end, &format!("<text {STAMP_STYLE}>{stamp}</text>"));
-    }
-    svg
+    section.load_warning()?;
+    let mut metrics = section.rows.iter().flat_map(|row| &row.metrics);
+    let is_timed = !section.is_sweep()
+        || metrics.any(|one| title.starts_with(&one.label) && one.unit().is_time());
+    is_timed.then_some("DISTURBED RUN")
 }
 
 /// Writes a file. A figure in SVG also gets a PDF file of the same name.
@@ -123,35 +112,38 @@ fn write_file(path: &Path, text: &str) -> Result<()> {
 /// The title, the file extension, and the text of a file.
 type File = (String, &'static str, String);
 
-/// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
-fn files(section: &Section) -> Vec<File> {
+/// The files of a section: each table as CSV and LaTeX, each picture as SVG with the `stamp` for its title, and
+/// each histogram in the two formats of HdrHistogram.
+fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec<File> {
+    let svg = |name: String, figure: Figure| {
+        let text = figure.stamped(stamp(&name)).file();
+        (name, "svg", text)
+    };
     // A heading names the subject and the metric, so that no two figures have the same.
-    let subject = match without_paths(&common_parameters(section), [].iter()).given("trace") {
+    let subject = match without_paths(&common_parameters(section), [].iter()).given(TRACE) {
         Some(trace) => trace.to_owned(),
         None => capital(&section.title),
     };
 
     let mut files = Vec::new();
-    if section.is_sweep() {
-        files.push((
-            "results".to_owned(),
-            "csv",
-            csv(&sweeps::results_table(section)),
-        ));
-    }
-    if section.is_large_sweep() {
-        files.push((
-            "traces".to_owned(),
-            "csv",
-            csv(&traces::stats_table(&section.traces)),
-        ));
+    for (name, table) in (section.facts().exported)(section) {
+        files.push((name.to_owned(), "csv", csv(&table)));
     }
 
     let side_by_side = Screen::of(section).map(|mut screen| {
         screen.table.rows.retain(|cells| !cells.is_empty());
         Block::new("side by side", Some(screen.table))
     });
-    for block in side_by_side.into_iter().chain(blocks(section)) {
+    let rows = shortened(section).0;
+    let distributions = Block {
+        charts: percentiles::charts(&rows),
+        ..Block::new("latency distribution", None)
+    };
+    for block in side_by_side
+        .into_iter()
+        .chain(blocks(section))
+        .chain([distributions])
+    {
         let title = &block.title;
         if let Some(table) = &block.table {
             let exact = block.exact.as_ref().unwrap_or(table);
@@ -160,8 +152,8 @@ fn files(section: &Section) -> Vec<File> {
             files.push((title.clone(), "tex", latex));
         }
 
-        let rows = block.bars.iter().map(|group| group.bars.len() + 2).max();
-        let groups_per_file = (MAX_ROWS / rows.unwrap_or(1)).max(1);
+        let lines = block.bars.iter().map(|group| group.bars.len() + 2).max();
+        let groups_per_file = (MAX_ROWS / lines.unwrap_or(1)).max(1);
         for (groups, part) in block.bars.chunks(groups_per_file).zip(1..) {
             let name = if part == 1 {
                 title.clone()
@@ -173,17 +165,14 @@ fn files(section: &Section) -> Vec<File> {
                 about: "",
                 axis: title,
             };
-            files.push((name, "svg", bars::figure(titles, groups, HALF).file()));
+            let figure = bars::figure(titles, groups, HALF);
+            files.push(svg(name, figure));
         }
         for plot in &block.boxes {
-            files.push((format!("{title} {}", plot.name), "svg", plot.file()));
+            files.push(svg(format!("{title} {}", plot.name), plot.figure()));
         }
         if let Some(timeline) = &block.timeline {
-            files.push((
-                title.clone(),
-                "svg",
-                timeline::figure(title, timeline).file(),
-            ));
+            files.push(svg(title.clone(), timeline::figure(title, timeline)));
         }
 
         for mut chart in block.charts {
@@ -195,14 +184,19 @@ fn files(section: &Section) -> Vec<File> {
             };
             chart.width = HALF;
             chart.height = chart.height.min(HEIGHT);
-            files.push((name, "svg", chart.file()));
+            files.push(svg(name, chart.titled()));
         }
+    }
+
+    for (name, histogram) in percentiles::named(&rows) {
+        files.push((name.clone(), "hgrm", percentiles::distribution(&histogram)));
+        files.push((name, "hlog", percentiles::log(&histogram)));
     }
     files
 }
 
 /// The words of a title, joined by hyphens.
-pub(super) fn file_name(title: &str) -> String {
+pub(crate) fn file_name(title: &str) -> String {
     let words = title.split(|letter: char| !letter.is_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     words.join("-").to_lowercase()
@@ -262,11 +256,14 @@ mod tests {
                 &[1.5, 2.03125, 3.5],
             )
         };
-        files(&Section {
-            command: "dovetail-bench compare".to_owned(),
-            rows: sizes.iter().map(row).collect(),
-            ..Section::default()
-        })
+        files(
+            &Section {
+                command: "dovetail-bench compare".to_owned(),
+                rows: sizes.iter().map(row).collect(),
+                ..Section::default()
+            },
+            |_| None,
+        )
     }
 
     #[test]
@@ -310,8 +307,33 @@ mod tests {
     }
 
     #[test]
+    fn stamp_is_below_all_other_text_and_within_the_figure() {
+        let section = Section {
+            rows: vec![row("w=get", "a", "us", &[1.0])],
+            ..Section::default()
+        };
+        let svg = files(&section, |_| Some("STAMP")).remove(2).2;
+        let document = roxmltree::Document::parse(&svg).unwrap();
+        let texts = document
+            .descendants()
+            .filter(|node| node.has_tag_name("text"));
+        let heights: Vec<f64> = texts
+            .map(|text| text.attribute("y").unwrap().parse().unwrap())
+            .collect();
+        let (stamp, others) = heights.split_last().unwrap();
+        assert!(others.iter().all(|y| y + 150.0 < *stamp), "{heights:?}");
+        let pixels: f64 = document
+            .root_element()
+            .attribute("height")
+            .unwrap()
+            .parse()
+            .unwrap();
+        assert!(*stamp < 10.0 * pixels);
+    }
+
+    #[test]
     fn heading_of_a_figure_names_its_metric() {
-        for sizes in [&["1"][..], &["1%", "3%", "10%"]] {
+        for sizes in [&["1"][..], &["1k", "3k", "10k"]] {
             let svg = files_of(sizes).remove(2).2;
             assert!(svg.contains(": hits, %<"), "{svg}");
         }
@@ -321,10 +343,13 @@ mod tests {
     fn bars_that_would_not_fit_on_a_page_continue_in_another_file() {
         let pair =
             |index| ["a", "b"].map(|system| row(&format!("w=w{index}"), system, "hits, %", &[1.0]));
-        let files = files(&Section {
-            rows: (0..15).flat_map(pair).collect(),
-            ..Section::default()
-        });
+        let files = files(
+            &Section {
+                rows: (0..15).flat_map(pair).collect(),
+                ..Section::default()
+            },
+            |_| None,
+        );
         let [.., (_, _, first), (name, _, second)] = &files[..] else {
             panic!("{files:?}");
         };
@@ -337,7 +362,7 @@ mod tests {
 
     #[test]
     fn bars_and_curves_need_no_page() {
-        for (sizes, shape) in [(&["1"][..], "<rect"), (&["1%", "3%", "10%"], "<circle")] {
+        for (sizes, shape) in [(&["1"][..], "<rect"), (&["1k", "3k", "10k"], "<circle")] {
             let (_, ending, svg) = files_of(sizes).remove(2);
             assert!(ending == "svg" && svg.starts_with("<svg xmlns="), "{svg}");
             assert!(svg.contains(shape) && !svg.contains("var("), "{svg}");

@@ -5,19 +5,15 @@
 
 mod practice;
 
-use std::path::Path;
-
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-
 use self::practice::Block;
 use super::bars::{self, Group};
-use super::blocks::{block_of, shortened};
+use super::blocks::{self, shortened};
 use super::chart::{Chart, Series};
 use super::comparison::comparison_by;
 use super::page::{Page, escape};
 use super::{Table, canvas, curves, overview, thousands};
 use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
-use crate::parameters::{Scenario, number};
+use crate::parameters::Scenario;
 use crate::record::{Record, Row, Section, distinct};
 use crate::server::Kind;
 
@@ -39,14 +35,12 @@ const RESULT: &str = "**Result for Dovetail.**";
 
 /// The path from `docs` to the root of the repository.
 const ROOT_FROM_DOCS: &str = "..";
-/// The characters of a path that have another meaning in a link.
-const UNSAFE_IN_LINK: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'?');
 
 /// One lesson with its results.
 #[derive(Debug)]
-pub(super) struct Experiment<'a> {
+pub(crate) struct Experiment<'a> {
     lesson: &'static Lesson,
-    pub(super) section: &'a Section,
+    pub(crate) section: &'a Section,
 }
 
 enum Picture {
@@ -67,7 +61,7 @@ struct Outcome {
 }
 
 /// The experiments of a record; `None` unless it is a run of `notes` alone.
-pub(super) fn experiments(record: &Record) -> Option<Vec<Experiment<'_>>> {
+pub(crate) fn experiments(record: &Record) -> Option<Vec<Experiment<'_>>> {
     let sections = record.sections.iter();
     let all = sections.map(|section| {
         let lesson = notes::lesson(&section.name)?;
@@ -93,9 +87,7 @@ impl Experiment<'_> {
         let mut text = self.lesson.experiment.to_owned();
         let rows = &self.section.rows;
         for param in ["keys", "jitter"] {
-            let values = rows
-                .iter()
-                .filter_map(|row| number(row.scenario.given(param)?));
+            let values = rows.iter().filter_map(|row| row.scenario.number(param));
             let largest = values.reduce(f64::max);
             let value = largest.map_or("some".to_owned(), |value| thousands(&value.to_string()));
             text = text.replace(&format!("{{{param}}}"), &value);
@@ -174,7 +166,7 @@ impl Experiment<'_> {
                     })
                 };
                 let rows = Vec::from_iter(self.section.rows.iter().filter_map(placed));
-                let mut groups = bars::groups(&comparison_by(&rows, metric)?);
+                let mut groups = bars::groups(&comparison_by(&rows, &metric.label())?);
                 // A lesson compares mechanisms, so the speedup over other servers would distract.
                 groups.iter_mut().for_each(|group| group.note.clear());
                 Some(Picture::Bars(title, groups))
@@ -192,7 +184,7 @@ impl Experiment<'_> {
                 for (row, original) in rows.iter_mut().zip(&self.section.rows) {
                     row.system = name(original);
                 }
-                let comparison = comparison_by(&rows, metric)?;
+                let comparison = comparison_by(&rows, &metric.label())?;
                 let mut chart = curves::all_in_one(&comparison, param, log_x, log_y)?;
                 x_title.clone_into(&mut chart.x.title);
                 y_title.clone_into(&mut chart.y.title);
@@ -211,8 +203,9 @@ impl Experiment<'_> {
             .lesson
             .table
             .iter()
-            .filter_map(|label| comparison_by(&rows, label));
-        let blocks = comparisons.map(|comparison| block_of(&comparison, &common));
+            .filter_map(|metric| comparison_by(&rows, &metric.label()));
+        let blocks =
+            comparisons.map(|comparison| blocks::Block::of_comparison(&comparison, &common, None));
         let tables = blocks.filter_map(|block| Some((block.caption, block.table?)));
         tables.collect()
     }
@@ -248,14 +241,14 @@ impl Experiment<'_> {
         ]
     }
 
-    /// The chart as an SVG file, with its name.
-    pub(super) fn chart_file(&self) -> Option<(String, String)> {
-        let svg = match self.picture()? {
-            Picture::Lines(chart) => chart.file(),
-            Picture::Bars(title, groups) => bars::wide_file(title, &groups),
-            Picture::Timeline(figure) => figure.file(),
+    /// The chart, with the name of its SVG file.
+    pub(crate) fn chart_file(&self) -> Option<(String, canvas::Figure)> {
+        let figure = match self.picture()? {
+            Picture::Lines(chart) => chart.titled(),
+            Picture::Bars(title, groups) => bars::of_metric(title, &groups, bars::DOCUMENT),
+            Picture::Timeline(figure) => figure,
         };
-        Some((format!("notes-{}.svg", self.lesson.name), svg))
+        Some((format!("notes-{}.svg", self.lesson.name), figure))
     }
 
     /// Appends the lesson to the page. Links to the code begin with `root`. Without one, the page names the files.
@@ -335,7 +328,7 @@ impl Experiment<'_> {
     }
 
     /// The lesson for a document in `docs`.
-    pub(super) fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let lesson = self.lesson;
         let image = |file: &str, alt: &str| {
             let alt = format!("{alt}: {}", lesson.title);
@@ -444,7 +437,7 @@ fn styled(class: &str, text: &str) -> String {
 }
 
 /// The results, for the terminal.
-pub(super) fn text(experiments: &[Experiment<'_>]) -> String {
+pub(crate) fn text(experiments: &[Experiment<'_>]) -> String {
     let mut text = String::new();
     for experiment in experiments {
         let outcome = experiment.outcome();
@@ -465,7 +458,7 @@ pub(super) fn text(experiments: &[Experiment<'_>]) -> String {
 }
 
 /// Sentences on the machine, the servers and the load of a run. They depend only on the record.
-pub(super) fn conditions(record: &Record) -> Vec<String> {
+pub(crate) fn conditions(record: &Record) -> Vec<String> {
     let machine = &record.machine;
     let versions = distinct(record.systems.iter().map(|system| system.version.as_str()));
     let mut sentences = vec![format!(
@@ -487,7 +480,7 @@ pub(super) fn conditions(record: &Record) -> Vec<String> {
 }
 
 /// A paragraph that says which servers ran in which lessons.
-pub(super) fn servers(experiments: &[Experiment<'_>]) -> String {
+pub(crate) fn servers(experiments: &[Experiment<'_>]) -> String {
     let mut text = "The result box of each lesson describes Dovetail.".to_owned();
     let peers = distinct(experiments.iter().flat_map(Experiment::peers));
     if !peers.is_empty() {
@@ -509,21 +502,15 @@ pub(super) fn servers(experiments: &[Experiment<'_>]) -> String {
     text
 }
 
-/// The page of a run on the reader's machine. It may be written anywhere, so it links to the sources of this build,
-/// unless the program was built on another machine, as that in a wheel was.
-pub(super) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
-    let benches = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let root = benches.parent().unwrap_or(benches).to_string_lossy();
-    let root = format!("file://{}", utf8_percent_encode(&root, UNSAFE_IN_LINK));
-    let root = benches.is_dir().then(|| escape(&root));
-
+/// The page of a run on the reader's machine. It may be shared, so it names the files of the code without links.
+pub(crate) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
     let mut conditions = conditions(record);
     conditions.extend(record.build_warning().map(str::to_owned));
-    lecture(experiments, &conditions, root.as_deref())
+    lecture(experiments, &conditions, None)
 }
 
 /// The page for `docs/notes.html`.
-pub(super) fn published_page(record: &Record, experiments: &[Experiment<'_>]) -> String {
+pub(crate) fn published_page(record: &Record, experiments: &[Experiment<'_>]) -> String {
     lecture(experiments, &conditions(record), Some(ROOT_FROM_DOCS))
 }
 

@@ -57,7 +57,7 @@ const POLICIES: &[Entry] = &[
     ("hyperbolic", "Hyperbolic", Look::new(PINK, Star, Hollow)),
 ];
 
-pub(super) const DOVETAIL: Look = Look::new(BLUE, Circle, Solid);
+pub(crate) const DOVETAIL: Look = Look::new(BLUE, Circle, Solid);
 
 /// The peers have dashes, because their lines often lie on top of Dovetail's.
 #[rustfmt::skip]
@@ -84,16 +84,16 @@ const DOT: f64 = 1.3;
 const DOT_GAP: f64 = 3.0;
 
 /// The endings of the name of a dotted line, which continues the line without that ending.
-pub(super) const SATURATED: &str = ", saturated";
-pub(super) const PROJECTED: &str = ", projected";
+pub(crate) const SATURATED: &str = ", saturated";
+pub(crate) const PROJECTED: &str = ", projected";
 
 /// The index of a line that only guides the eye: it is grey and dotted, and has no marker.
-pub(super) const GUIDE: usize = usize::MAX;
+pub(crate) const GUIDE: usize = usize::MAX;
 
 /// How a system is drawn.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Look {
-    pub(super) colour: Colour,
+pub(crate) struct Look {
+    pub(crate) colour: Colour,
     pub(super) marker: Option<Marker>,
     /// An index into `DASHES`. In a dotted line, it widens the gaps.
     dashes: usize,
@@ -120,14 +120,14 @@ impl Look {
         look.with_dashes(shape % 4 + lap / FILLS.len())
     }
 
-    pub(super) const fn with_dashes(self, index: usize) -> Self {
+    pub(crate) const fn with_dashes(self, index: usize) -> Self {
         Self {
             dashes: index % DASHES.len(),
             ..self
         }
     }
 
-    pub(super) fn dotted(self) -> Self {
+    pub(crate) fn dotted(self) -> Self {
         Self {
             is_dotted: true,
             ..self
@@ -138,7 +138,7 @@ impl Look {
         self.marker == other.marker && self.dashes == other.dashes
     }
 
-    pub(super) fn draw_line(self, canvas: &Canvas<'_>, points: &[Point], width: f64) {
+    pub(crate) fn draw_line(self, canvas: &Canvas<'_>, points: &[Point], width: f64) {
         let dots = [DOT, DOT_GAP * (1.0 + self.dashes as f64 / 2.0)];
         let pattern = if self.is_dotted {
             &dots
@@ -148,7 +148,7 @@ impl Look {
         canvas.dashes(points, self.colour, width, pattern);
     }
 
-    pub(super) fn draw_marker(self, canvas: &Canvas<'_>, centre: Point) {
+    pub(crate) fn draw_marker(self, canvas: &Canvas<'_>, centre: Point) {
         if let Some(marker) = self.marker {
             marker.draw(canvas, centre, self.colour);
         }
@@ -218,7 +218,7 @@ fn server_in(name: &str) -> Option<(usize, &str)> {
 }
 
 /// The position in a name at which it mentions a policy. Without the rest of it, `exact-lru` would be another policy.
-pub(super) fn start_of_policy(name: &str) -> Option<usize> {
+pub(crate) fn start_of_policy(name: &str) -> Option<usize> {
     let mut start = 0;
     for word in name.split(' ') {
         if let Some(mention) = Mention::in_word(word) {
@@ -230,7 +230,7 @@ pub(super) fn start_of_policy(name: &str) -> Option<usize> {
 }
 
 /// The look of the policy in a name.
-pub(super) fn of_policy(name: &str) -> Option<Look> {
+pub(crate) fn of_policy(name: &str) -> Option<Look> {
     let mention = Mention::in_name(name)?;
 
     // Each server has its own dashes, with all keys and with volatile ones. Parameters move on from there.
@@ -247,12 +247,12 @@ pub(super) fn of_policy(name: &str) -> Option<Look> {
 }
 
 /// The look of the server with which a name begins.
-pub(super) fn of_server(name: &str) -> Option<Look> {
+pub(crate) fn of_server(name: &str) -> Option<Look> {
     server_in(name).map(|(server, _)| SERVERS[server].2)
 }
 
 /// The looks of the lines of a chart, each given by its name and its index. No two are alike in greyscale.
-pub(super) fn of_lines(lines: &[(&str, usize)]) -> Vec<Look> {
+pub(crate) fn of_lines(lines: &[(&str, usize)]) -> Vec<Look> {
     let wishes = Vec::from_iter(lines.iter().enumerate().map(|(position, &(name, _))| {
         // If a chart has several backends of Dovetail, they are its subject, so each gets a colour of its own.
         let is_dovetail = |name: &str| of_server(name) == Some(DOVETAIL);
@@ -328,7 +328,7 @@ fn free_look(wish: Option<Look>, index: usize, taken: &[Look]) -> Look {
 }
 
 /// The texts with the published name of each policy in them. They name the scope `allkeys` only beside `volatile`.
-pub(super) fn with_policy_names(texts: &[&str]) -> Vec<String> {
+pub(crate) fn with_policy_names(texts: &[&str]) -> Vec<String> {
     let has_volatile = texts
         .iter()
         .any(|text| text.contains(Scope::Volatile.prefix()));
@@ -351,12 +351,12 @@ pub(super) fn with_policy_names(texts: &[&str]) -> Vec<String> {
 }
 
 /// The labels of the systems in one figure: `redis-8.8.0 allkeys-lfu` becomes "Redis 8.8, Sampled LFU (Redis)".
-pub(super) fn labels(names: &[&str]) -> Vec<String> {
+pub(crate) fn labels(names: &[&str]) -> Vec<String> {
     let named = with_policy_names(names).into_iter();
     named.map(with_server_name).collect()
 }
 
-pub(super) fn label(name: &str) -> String {
+pub(crate) fn label(name: &str) -> String {
     labels(&[name]).remove(0)
 }
 

@@ -1,29 +1,27 @@
 //! Output: tables on the terminal, the HTML page, and files for papers and for the documentation.
 
 pub(crate) mod advice;
-mod axis;
-mod bars;
-mod blocks;
-mod boxes;
-mod canvas;
-mod chart;
-mod comparison;
-mod curves;
-pub(crate) mod docs;
+pub(crate) mod axis;
+pub(crate) mod bars;
+pub(crate) mod blocks;
+pub(crate) mod boxes;
+pub(crate) mod canvas;
+pub(crate) mod chart;
+pub(crate) mod comparison;
+pub(crate) mod curves;
 pub(crate) mod export;
-mod families;
-mod lessons;
-mod look;
+pub(crate) mod lessons;
+pub(crate) mod look;
 mod marker;
 pub(crate) mod overview;
 mod page;
 mod pdf;
-mod screen;
-mod spec;
-mod sweeps;
+mod percentiles;
+pub(crate) mod screen;
+pub(crate) mod summary;
 pub(crate) mod timeline;
 mod title;
-mod traces;
+pub(crate) mod traces;
 
 use std::fs;
 use std::io::Write as _;
@@ -37,7 +35,7 @@ use crate::parameters::owned;
 use crate::trace::decoded;
 
 /// The placeholder for the value of an invalid row.
-const INVALID: &str = "INVALID";
+pub(crate) const INVALID: &str = "INVALID";
 
 /// Prints a line or a paragraph to standard output.
 pub(crate) fn print_text(text: &str) {
@@ -113,29 +111,29 @@ pub(crate) fn thousands(number: &str) -> String {
     }
 }
 
-fn optional(value: Option<f64>) -> String {
+pub(crate) fn optional(value: Option<f64>) -> String {
     value.map_or("-".to_owned(), |value| format!("{value:.2}"))
 }
 
 /// A table of text. The first column, and a last column with text, are left-aligned; the others are
 /// right-aligned.
 #[derive(Debug)]
-struct Table {
-    rows: Vec<Vec<String>>,
+pub(crate) struct Table {
+    pub(crate) rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    fn new(header: &[&str]) -> Self {
+    pub(crate) fn new(header: &[&str]) -> Self {
         let rows = vec![owned(header)];
         Self { rows }
     }
 
-    fn row(&mut self, cells: Vec<String>) {
+    pub(crate) fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
     }
 
     /// A copy for a page or a paper, which has the published names of the policies, as the figures do.
-    fn with_policy_names(&self) -> Self {
+    pub(crate) fn with_policy_names(&self) -> Self {
         let header = &self.rows[0];
         let has_systems = |column: usize| {
             let heading = header.get(column).map_or("", String::as_str);
@@ -157,7 +155,7 @@ impl Table {
         Self { rows }
     }
 
-    fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let mut rows = self.rows.clone();
         rows.insert(1, vec!["---".to_owned(); rows[0].len()]);
         let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | "));
@@ -165,7 +163,7 @@ impl Table {
     }
 
     /// The table as text for a screen, where all columns but the first have figures.
-    fn print_figures(&self) -> String {
+    pub(crate) fn print_figures(&self) -> String {
         let widths = self.widths();
         let line = |row: &Vec<String>| {
             let mut cells = row.iter().zip(&widths);

@@ -4,8 +4,8 @@ use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
 use super::page::{Page, SCREEN_STYLE};
 use super::screen::Screen;
-use super::spec::Summary;
-use super::{INVALID, Table, families, lessons, number, sweeps};
+use super::summary::Summary;
+use super::{INVALID, Table, lessons, number, traces};
 use crate::compare::effect;
 use crate::measure::Stats;
 use crate::record::row::ALL_MISSED;
@@ -14,7 +14,7 @@ use crate::server::Kind;
 use crate::trace::attribution;
 
 /// The text that tells the reader how the values were measured, and how to read them.
-pub(super) const METHOD: &str = "In each round all systems ran once, in a changing order, on the same machine and with the same \
+pub(crate) const METHOD: &str = "In each round all systems ran once, in a changing order, on the same machine and with the same \
     workload. Values are medians of the rounds. Brackets and error bars are confidence intervals of the median, from \
     order statistics. \"best\" names the best system, with its lead over the second best, or all systems whose \
     difference from it is not significant (signed-rank test on the ratios within each round, at the 1 % level from \
@@ -48,7 +48,7 @@ pub(crate) fn about(record: &Record) -> Vec<String> {
     lines
 }
 
-pub(super) fn versions(record: &Record) -> String {
+pub(crate) fn versions(record: &Record) -> String {
     let systems = record.systems.iter();
     let builds = distinct(systems.map(|system| (&system.version, &system.build)));
     let describe = |(version, build): (&String, &String)| {
@@ -64,7 +64,7 @@ pub(super) fn versions(record: &Record) -> String {
 }
 
 /// The remarks that a reader needs to understand the tables of a section.
-pub(super) fn remarks(section: &Section) -> Vec<String> {
+pub(crate) fn remarks(section: &Section) -> Vec<String> {
     let common = common_parameters(section);
     let mut lines = Vec::new();
     if !common.0.is_empty() {
@@ -73,7 +73,7 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
     lines.extend(section.settings.sentences());
     let traces = section.traces.iter();
     if section.is_large_sweep() {
-        lines.extend(sweeps::readings(section));
+        lines.extend(traces::readings(section));
     } else {
         lines.extend(traces.clone().filter_map(|stats| stats.reading()));
     }
@@ -100,12 +100,12 @@ fn miss_warning(section: &Section) -> Option<String> {
 }
 
 /// Says what the measurement leaves out, and which rows are missing or invalid.
-pub(super) fn caveats(section: &Section) -> Vec<String> {
+pub(crate) fn caveats(section: &Section) -> Vec<String> {
     let as_missing = |text: &String| format!("Not measured, or not comparable: {text}");
     let limits = section.limits.iter().cloned();
     // A row of a sweep is invalid only if a replay has failed, which has its remark.
     if section.is_large_sweep() {
-        let remarks = sweeps::first_remarks(&section.remarks);
+        let remarks = traces::first_remarks(&section.remarks);
         return limits.chain(remarks.iter().map(as_missing)).collect();
     }
 
@@ -121,7 +121,7 @@ pub(super) fn caveats(section: &Section) -> Vec<String> {
 }
 
 /// Adds the machine and the versions of the servers.
-pub(super) fn add_conditions(page: &mut Page, record: &Record) {
+pub(crate) fn add_conditions(page: &mut Page, record: &Record) {
     about(record).iter().for_each(|line| page.text(line));
     page.text(&versions(record));
 }
@@ -133,12 +133,8 @@ pub(crate) fn text(record: &Record, is_verbose: bool) -> String {
         (None, Some(screen)) => screen.text(&warnings(&record.sections[0]), is_verbose),
         (None, None) => tables(record, is_verbose),
     };
-    for keys in record
-        .sections
-        .iter()
-        .filter_map(|one| one.recorded_keys.as_ref())
-    {
-        results += &format!("\n\n{}", families::text(keys));
+    for text in record.sections.iter().flat_map(|one| &one.private_text) {
+        results += &format!("\n\n{text}");
     }
     match record.build_warning() {
         Some(warning) => format!("{}\n\n{warning}", results.trim_end()),
@@ -279,7 +275,7 @@ fn overview(sections: &[&Section]) -> Table {
 fn add_method(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
-    if Summary::of(section).is_none() {
+    if section.facts().summary.is_none() {
         remarks(section).iter().for_each(|line| page.text(line));
     }
 }

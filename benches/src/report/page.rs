@@ -267,11 +267,6 @@ fn follow_theme(colour: Colour) -> String {
     format!("{}{}\n", rule("fill"), rule("stroke"))
 }
 
-/// A chart as an SVG file.
-pub(super) fn chart_file(chart: &Chart) -> String {
-    chart.file()
-}
-
 /// Spells the unit `us` as the charts do.
 fn with_micro_signs(text: &str) -> String {
     let words = text.split(' ').map(|word| match word {

@@ -21,7 +21,7 @@ const BAR: f64 = 8.0;
 const LANE: f64 = 34.0;
 
 /// The shortest timeline of each system for each anomaly, with a title that names its row.
-pub(super) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
+pub(crate) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
     let all = || {
         rows.iter()
             .flat_map(|row| row.timelines.iter().map(move |timeline| (row, timeline)))
@@ -38,7 +38,7 @@ pub(super) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
 }
 
 /// Draws a lane for each operation. All distinct times are equally far apart, not to scale.
-pub(super) fn figure(title: &str, timeline: &Timeline) -> Figure {
+pub(crate) fn figure(title: &str, timeline: &Timeline) -> Figure {
     let spans = &timeline.spans;
     let ends = spans.iter().flat_map(|span| [span.from, span.to]);
     let mut times = Vec::from_iter(ends.chain([0.0]));

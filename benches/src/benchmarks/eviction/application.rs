@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use anyhow::Result;
 
-use super::{Family, PERMANENT, WITH_TTL};
+use super::{BYTES, Family, PERMANENT, TTLS, WITH_TTL};
 use crate::benchmarks::miss_ratio::warm_up_of;
 use crate::load::recorded::Directives;
 use crate::parameters::{Scenario, rounded_down};
@@ -116,14 +116,14 @@ pub(super) struct WorkingSet {
 impl Application {
     /// Writes the permanent keys, and then looks up each key that the trace reads.
     pub(super) fn of_trace(trace: &Trace, scenario: &Scenario) -> Result<Self> {
-        let sizes = match scenario.given("bytes") {
-            _ if trace.has_sizes() => trace.largest_sizes()?,
-            Some(_) => vec![scenario.u32_of("bytes"); trace.distinct()],
-            None => vec![DEFAULT_BYTES; trace.distinct()],
+        let sizes = if trace.has_sizes() {
+            trace.largest_sizes()?
+        } else {
+            vec![scenario.get(BYTES).unwrap_or(DEFAULT_BYTES); trace.distinct()]
         };
         let entries = u32::try_from(sizes.len())?;
 
-        let permanent = rounded_down(f64::from(entries) * scenario.number_of(PERMANENT) / 100.0);
+        let permanent = rounded_down(f64::from(entries) * scenario.get(PERMANENT) / 100.0);
         let stores = (entries..entries + permanent).zip(&sizes);
         let mut steps = Vec::from_iter(stores.map(|(key, &bytes)| {
             Action::Store(Object {
@@ -134,7 +134,7 @@ impl Application {
         }));
         let warm_up = steps.len() + usize::try_from(warm_up_of(scenario, trace)?)?;
 
-        let (percent, ttls) = (scenario.u32_of(WITH_TTL), scenario.text_of("ttls"));
+        let (percent, ttls) = (scenario.get(WITH_TTL), scenario.get(TTLS));
         let days = if ttls == "equal" { 1 } else { TTL_DAYS };
         for key in trace.read_keys()? {
             // Any hundred keys in a row have the share, evenly spread.

@@ -3,8 +3,10 @@
 //! A new server is started for each measurement. A server that the user has started is emptied instead.
 
 mod application;
+mod family_table;
 mod load;
 mod recorded;
+mod screen;
 mod setup;
 
 use std::collections::HashMap;
@@ -24,16 +26,18 @@ use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
 use super::miss_ratio::{
     COLUMNS, FORMAT, HEADER, HIT_RATIO, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
-    WARM_UP, warm_up_of,
+    WARM_UP, need_of_traces, warm_up_of,
 };
-use super::replay::WORKLOAD;
+use super::replay::{self, WORKLOAD};
 use crate::load::{Client, Endpoint};
 use crate::measure::Process;
-use crate::parameters::{Parameter, Parameters, Role, Scenario, number, owned, values_of};
+use crate::parameters::{
+    Only, Parameter, Parameters, Role, Scenario, owned, parameters, values_of,
+};
 use crate::plugins;
 use crate::record::row::ALL_MISSED;
-use crate::record::{Row, add_new, distinct};
-use crate::round::{Benchmark, Round, Trial};
+use crate::record::{Metric, Row, Unit, add_new, distinct};
+use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::{Kind, Lease, System, TAKEOVER};
 use crate::sweep::{self, Variant};
 use crate::trace::Trace;
@@ -45,85 +49,113 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Which eviction policy for which need",
     text: "A client reads cache entries, and stores each one that it misses. It also has permanent keys, which it cannot \
         recompute. All servers get the same request rate and the same maxmemory.",
-    params: &[
-        Parameter::text(
-            "policy",
-            "",
-            "values of maxmemory-policy, with or without allkeys-, or all; default: six classic ones, three modern ones, and yours",
-        )
-        .with_role(Role::List),
-        WORKLOAD.instead_of(TRACE.name),
-        EVICTABLE,
+    params: parameters![
+        POLICY,
+        WORKLOAD.instead_of(TRACE),
+        EVICTABLE.only_beside(WORKLOAD),
         TRACE,
-        Parameter::text(
+        SHARE,
+        LIMIT,
+        WITH_TTL.only_without(WORKLOAD),
+        TTLS.only_without(WORKLOAD),
+        PERMANENT.only_without(WORKLOAD),
+        BYTES.only_without(WORKLOAD),
+        PIPELINE.with_default("16"),
+        RATE,
+        GETS_MAX,
+        LIVE,
+        FLUSH.only_beside(LIVE),
+        WARM_UP.only_without(WORKLOAD),
+        TRACES.only_without(WORKLOAD),
+        FORMAT.only_without(WORKLOAD),
+        COLUMNS.only_without(WORKLOAD),
+        SEPARATOR.only_without(WORKLOAD),
+        HEADER.only_without(WORKLOAD),
+        TRACE_KEYS,
+        SKEW,
+        TRACE_REQUESTS.only_without(WORKLOAD),
+        CORES,
+    ],
+    rounds: 6,
+    measure: round,
+    servers: "server=dovetail",
+    directives: &[("maxmemory-policy", Only::Never)],
+    need: need_of_traces,
+    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    expected_seconds: Some(expected_seconds),
+    ..Benchmark::DEFAULT
+};
+
+const POLICY: Parameter<&str> = Parameter::list(
+    "policy",
+    "",
+    "values of maxmemory-policy, with or without allkeys-, or all; default: six classic ones, three modern ones, and yours",
+);
+const SHARE: Parameter<Option<f64>> = Parameter::new(
             "share",
             "",
             "the cache entries that fit into maxmemory beside the permanent keys, in percent; default: 10, or 30 of a recording",
         )
-        .percent_within(0.0001, 1e4),
-        Parameter::integer("maxmemory", "", "the memory limit in bytes")
-            .within(1.0, 1e13)
-            .instead_of("share"),
-        Parameter::integer(
-            WITH_TTL,
-            "100",
-            "the cache entries that are written with a TTL, in percent",
-        )
-        .within(0.0, 100.0),
-        Parameter::text("ttls", "different", "whether those TTLs are from one to seven days, or all one day")
-            .one_of(|| vec!["different", "equal"]),
-        Parameter::text(PERMANENT, "2", "keys without a TTL that are written once, per 100 cache entries")
-            .percent_within(0.0, 100.0),
-        Parameter::integer(
-            "bytes",
-            "",
-            "one size for all values; default: the sizes of the trace, or 1k if it has none",
-        )
-        .within(0.0, 5e8)
-        .with_role(Role::Data),
-        PIPELINE.with_default("16"),
-        Parameter::integer(
-            "rate",
-            "",
-            "requests per second; default: 90 % of the slowest server's throughput",
-        ),
-        Parameter::integer("gets", "", "the most requests to replay; default: 1M of a trace, 60k of a recording")
-            .with_role(Role::Setting),
-        Parameter::text(
-            "live",
-            "",
-            "running servers, as [NAME=]HOST:PORT; they need flush=yes",
-        )
-        .with_role(Role::List),
-        Parameter::old_switch("flush", "allow deleting all keys of the running servers, and changing their settings"),
-        WARM_UP,
-        TRACES,
-        FORMAT,
-        COLUMNS,
-        SEPARATOR,
-        HEADER,
-        TRACE_KEYS,
-        SKEW,
-        TRACE_REQUESTS,
-        CORES,
-    ],
-    has_servers: true,
-    rounds: 6,
-    measure: round,
-};
+        .percent_within(0.0001, 1e4);
+const LIMIT: Parameter<Option<u64>> = Parameter::new("maxmemory", "", "the memory limit in bytes")
+    .within(1.0, 1e13)
+    .instead_of(SHARE);
+pub(crate) const WITH_TTL: Parameter<u32> = Parameter::new(
+    "with-ttl",
+    "100",
+    "the cache entries that are written with a TTL, in percent",
+)
+.within(0.0, 100.0);
+const TTLS: Parameter<&str> = Parameter::new(
+    "ttls",
+    "different",
+    "whether those TTLs are from one to seven days, or all one day",
+)
+.one_of(|| vec!["different", "equal"]);
+const PERMANENT: Parameter<f64> = Parameter::new(
+    "permanent",
+    "2",
+    "keys without a TTL that are written once, per 100 cache entries",
+)
+.percent_within(0.0, 100.0);
+const BYTES: Parameter<Option<u32>> = Parameter::new(
+    "bytes",
+    "",
+    "one size for all values; default: the sizes of the trace, or 1k if it has none",
+)
+.within(0.0, 5e8)
+.with_role(Role::Data);
+const RATE: Parameter<Option<u32>> = Parameter::new(
+    "rate",
+    "",
+    "requests per second; default: 90 % of the slowest server's throughput",
+);
+const GETS_MAX: Parameter<Option<u32>> = Parameter::new(
+    "gets",
+    "",
+    "the most requests to replay; default: 1M of a trace, 60k of a recording",
+)
+.with_role(Role::Setting);
+const LIVE: Parameter<&str> = Parameter::list(
+    "live",
+    "",
+    "running servers, as [NAME=]HOST:PORT; they need flush=yes",
+);
+const FLUSH: Parameter<bool> = Parameter::switch(
+    "flush",
+    "allow deleting all keys of the running servers, and changing their settings",
+);
 
-pub(crate) const EVICTABLE: Parameter = Parameter::patterns(
+pub(crate) const EVICTABLE: Parameter<Option<&str>> = Parameter::patterns(
     "evictable",
     "the keys of the recording that may be lost, as patterns such as 'page:*'; without it, there is no advice to evict",
 )
 .private("PATTERN");
-pub(crate) const WITH_TTL: &str = "with-ttl";
-const PERMANENT: &str = "permanent";
 
 /// The labels of the results.
-pub(crate) const MISSES: &str = "misses, %";
-pub(crate) const LOST: &str = "permanent keys lost";
-pub(crate) const PERMANENT_KEYS: &str = "permanent keys";
+pub(crate) const MISSES: Metric = Metric::detail("misses", Unit::Percent).labeled("misses, %");
+pub(crate) const LOST: Metric = Metric::highest("permanent keys lost", Unit::Number);
+pub(crate) const PERMANENT_KEYS: Metric = Metric::detail("permanent keys", Unit::Number);
 /// The note of a row whose setup can evict only cache entries.
 pub(crate) const PROTECTS: &str = "cannot evict the other keys";
 /// The notes that say what the other keys are like. Without one of them, they have no TTL.
@@ -136,12 +168,16 @@ pub(crate) const OWN_DATABASE: &str = "the cache has its own database";
 pub(crate) const UNCHECKED_DATABASE: &str = "only a sample of the cache's database is known";
 /// The beginning of the note of a row whose misses are no basis for a ranking.
 pub(crate) const TOO_SHORT: &str = "The replay is too short to rank the policies";
-pub(crate) const CPU: &str = "server CPU time per request, including refills, us";
-pub(crate) const MAXMEMORY: &str = "maxmemory";
-pub(crate) const REFUSED: &str = "refused writes, %";
-pub(crate) const EVICTED_WITH_TTL: &str = "evicted with TTL";
-pub(crate) const EVICTED_WITHOUT_TTL: &str = "evicted without TTL";
-pub(crate) const KEYS_AT_END: &str = "keys";
+pub(crate) const CPU: Metric = Metric::lower_is_better(
+    "server CPU time per request, including refills",
+    Unit::Micros,
+);
+pub(crate) const MAXMEMORY: Metric = Metric::detail("maxmemory", Unit::Number);
+pub(crate) const REFUSED: Metric =
+    Metric::detail("refused writes", Unit::Percent).labeled("refused writes, %");
+pub(crate) const EVICTED_WITH_TTL: Metric = Metric::detail("evicted with TTL", Unit::Number);
+pub(crate) const EVICTED_WITHOUT_TTL: Metric = Metric::detail("evicted without TTL", Unit::Number);
+pub(crate) const KEYS_AT_END: Metric = Metric::detail("keys", Unit::Number);
 
 /// The policies that are compared by default: the six strategies of the notes, and modern algorithms with both scopes.
 #[rustfmt::skip]
@@ -163,9 +199,14 @@ const RATE_SHARE: f64 = 0.9;
 
 /// The labels of the preparatory measurements: `used_memory` without the cache entries, its growth when they are
 /// written, and requests per second.
-const FIXED: &str = "fixed";
-const GROWTH: &str = "growth";
-const SPEED: &str = "speed";
+const FIXED: Metric = Metric::detail("fixed", Unit::Number);
+const GROWTH: Metric = Metric::detail("growth", Unit::Number);
+const SPEED: Metric = Metric::detail("speed", Unit::Number);
+const PER_KEY: Metric = Metric::detail("memory per key", Unit::Bytes).labeled("B/key");
+const ABOVE_PEERS: Metric = Metric::detail("points above best peer", Unit::Number);
+const EVICTED: Metric = Metric::detail("evicted", Unit::Number);
+const USED: Metric = Metric::detail("used", Unit::Megabytes);
+const THROUGHPUT: Metric = Metric::detail("throughput", Unit::KiloOpsPerSecond).labeled("k ops/s");
 
 /// Measures in three passes: the memory that the keys need without a limit, the highest rate of
 /// each server, and then each policy, with one `maxmemory` and rate for all.
@@ -175,7 +216,7 @@ fn round(round: &mut Round) -> Result<()> {
     let trace_of = |scenario: &Scenario| {
         traces
             .iter()
-            .find(|trace| trace.name() == scenario.text_of(TRACE.name))
+            .find(|trace| trace.name() == scenario.get(TRACE))
     };
     let mut applications = HashMap::new();
     for scenario in round.scenarios() {
@@ -202,7 +243,7 @@ fn round(round: &mut Round) -> Result<()> {
     }
 
     round.measure_each(|trial, row| {
-        if trial.scenario.given("rate").is_some() {
+        if trial.get(RATE).is_some() {
             return Ok(());
         }
         with_cache(trial, |client, _| {
@@ -211,15 +252,16 @@ fn round(round: &mut Round) -> Result<()> {
                 maxmemory(trial, &sizes)?,
                 &Setup::of_policy("allkeys-lru"),
             )?;
-            row.detail(SPEED, speed(trial, client, &applications[trial.scenario])?);
+            row.put(SPEED, speed(trial, client, &applications[trial.scenario])?);
             Ok(())
         })
     })?;
     let speeds = std::mem::take(&mut round.results.rows);
     let rate_of = |scenario: &Scenario| {
         let rows = speeds.iter().filter(|row| row.scenario == *scenario);
-        let slowest = rows.filter_map(|row| row.value_of(SPEED)).reduce(f64::min);
-        number(scenario.text_of("rate")).or(slowest.map(|rate| RATE_SHARE * rate))
+        let slowest = rows.filter_map(|row| row.get(SPEED)).reduce(f64::min);
+        let given = scenario.get(RATE).map(f64::from);
+        given.or(slowest.map(|rate| RATE_SHARE * rate))
     };
 
     round.systems = contenders.iter().map(|one| one.system.clone()).collect();
@@ -246,10 +288,10 @@ fn round(round: &mut Round) -> Result<()> {
                 row,
             )
         })?;
-        row.detail(MAXMEMORY, maxmemory);
+        row.put(MAXMEMORY, maxmemory);
 
         let is_same = |other: &Row| other.system == contender.server;
-        let size = |label| values_beside(row, &sizes, label, is_same).next();
+        let size = |name| values_beside(row, &sizes, name, is_same).next();
         if trial.is_first
             && let Some(trace) = trace_of(trial.scenario)
             && let Some((growth, fixed)) = size(GROWTH).zip(size(FIXED))
@@ -261,16 +303,16 @@ fn round(round: &mut Round) -> Result<()> {
                 (maxmemory - fixed) / growth,
                 row,
             )?;
-            row.detail("B/key", growth / trace.distinct() as f64);
+            row.put(PER_KEY, growth / trace.distinct() as f64);
         }
         Ok(())
     })?;
 
-    round.derive_detail("points above best peer", |row, all| {
+    round.derive(ABOVE_PEERS, |row, all| {
         let is_same_policy_peer =
             |peer: &Row| peer.kind == Kind::Peer && policy_setting(peer) == policy_setting(row);
         Some(
-            row.value_of(HIT_RATIO)?
+            row.get(HIT_RATIO)?
                 - values_beside(row, all, HIT_RATIO, is_same_policy_peer).reduce(f64::max)?,
         )
     });
@@ -279,9 +321,9 @@ fn round(round: &mut Round) -> Result<()> {
 
 /// The servers that `live=` names. It fails without the consent to empty them.
 fn running_servers(round: &Round) -> Result<Vec<System>> {
-    let live = values_of(&round.params, "live");
+    let live = values_of(&round.params, LIVE.name);
     ensure!(
-        live.is_empty() || values_of(&round.params, "flush") == ["yes"],
+        live.is_empty() || values_of(&round.params, FLUSH.name) == ["yes"],
         "live= {TAKEOVER}. If nothing else uses that server, add flush=yes"
     );
     Ok(live.iter().map(|text| running_server(text)).collect())
@@ -291,10 +333,7 @@ fn running_servers(round: &Round) -> Result<Vec<System>> {
 fn put_recording(round: &mut Round, application: &Application) {
     if let Some(path) = values_of(&round.params, WORKLOAD.name).first() {
         round.results.recorded_directives = application.directives.clone();
-        round.results.recorded_keys = Some(RecordedKeys {
-            path: path.clone(),
-            families: application.families.clone(),
-        });
+        round.results.private_text = Some(family_table::text(path, &application.families));
     }
 }
 
@@ -302,14 +341,6 @@ fn policy_setting(row: &Row) -> Option<&String> {
     row.settings
         .iter()
         .find(|setting| setting.starts_with("policy="))
-}
-
-/// The keys of a recording. Their names are private, so only the terminal shows them.
-#[derive(Clone, Debug)]
-pub(crate) struct RecordedKeys {
-    /// The path of the recording.
-    pub(crate) path: String,
-    pub(crate) families: Vec<Family>,
 }
 
 /// A server with a setup.
@@ -322,7 +353,7 @@ struct Contender {
 
 /// The contenders that the parameters ask for. By default, they include the present setup and those that can be advised.
 fn contenders_for(round: &Round, application: &Application) -> Result<Vec<Contender>> {
-    let given = values_of(&round.params, "policy");
+    let given = values_of(&round.params, POLICY.name);
     let mut policies = match given {
         [] if !application.is_cache() => owned(&SCOPES),
         given => policies(given),
@@ -413,18 +444,16 @@ fn contenders(
 /// Loads the reads of the traces. They keep their sizes unless the parameter `bytes` replaces them.
 fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
     let scenario = round.scenarios().remove(0);
-    if scenario.given(WORKLOAD.name).is_some() {
+    if scenario.get(WORKLOAD).is_some() {
         return Ok(Vec::new());
     }
-    let gets = scenario
-        .given("gets")
-        .map_or(TRACE_GETS, |_| scenario.u32_of("gets"));
-    let has_one_size = !values_of(&round.params, "bytes").is_empty();
+    let gets = scenario.get(GETS_MAX).unwrap_or(TRACE_GETS);
+    let has_one_size = !values_of(&round.params, BYTES.name).is_empty();
 
     let selection = selection(round, Some(gets))?;
     let sources = selection.sources()?;
     let names = sources.iter().map(|source| source.name.clone());
-    round.set_values("trace", names.collect());
+    round.set_values(TRACE.name, names.collect());
 
     let mut all = Vec::new();
     for source in &sources {
@@ -460,7 +489,7 @@ pub(crate) fn is_directive_value(policy: &str) -> bool {
 
 /// How many policies a run with these parameters compares, at most.
 pub(super) fn policy_count(params: &Parameters) -> usize {
-    policies(values_of(params, "policy")).len()
+    policies(values_of(params, POLICY.name)).len()
 }
 
 /// Converts the values of the parameter `policy` to values of `maxmemory-policy`.
@@ -542,30 +571,30 @@ fn fill(
     } else {
         with_permanent
     };
-    row.detail(FIXED, fixed as f64);
-    row.detail(GROWTH, full.saturating_sub(fixed) as f64);
+    row.put(FIXED, fixed as f64);
+    row.put(GROWTH, full.saturating_sub(fixed) as f64);
     Ok(())
 }
 
 /// The default `maxmemory` for all servers: the fixed memory of the reference server, plus a share of what the cache entries
 /// take in it. The reference is the other server that needs the least memory, or Dovetail if there is none.
 fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
-    if trial.scenario.given("maxmemory").is_some() {
-        return Ok(trial.scenario.number_of("maxmemory"));
+    if let Some(limit) = trial.get(LIMIT) {
+        return Ok(limit as f64);
     }
     let rows = sizes.iter().filter(|row| row.scenario == *trial.scenario);
     let sizes = rows.filter_map(|row| {
         let is_dovetail = row.kind != Kind::Peer;
-        Some((is_dovetail, row.value_of(GROWTH)?, row.value_of(FIXED)?))
+        Some((is_dovetail, row.get(GROWTH)?, row.get(FIXED)?))
     });
     let best = sizes.reduce(|one, other| if other < one { other } else { one });
     let (_, growth, fixed) = best.context("no server could be filled")?;
 
-    let default = match trial.scenario.given(WORKLOAD.name) {
+    let default = match trial.get(WORKLOAD) {
         Some(_) => RECORDING_SHARE,
         None => TRACE_SHARE,
     };
-    let share = number(trial.scenario.text_of("share")).unwrap_or(default);
+    let share = trial.get(SHARE).unwrap_or(default);
     Ok((fixed + growth * share / 100.0).floor())
 }
 
@@ -585,7 +614,7 @@ fn cache_load<'a>(
     client: &'a mut Client,
     application: &Application,
 ) -> CacheLoad<'a> {
-    CacheLoad::new(client, application, trial.scenario.usize_of("pipeline"))
+    CacheLoad::new(client, application, trial.get(PIPELINE))
 }
 
 /// The most steps per second that the server takes.
@@ -609,7 +638,7 @@ fn simulate(
     let capacity = if trace.has_sizes() {
         Some(share * trace.footprint() as f64)
     } else {
-        row.value_of(KEYS_AT_END)
+        row.get(KEYS_AT_END)
     };
     let Some(capacity) = capacity else {
         return Ok(());
@@ -622,22 +651,25 @@ fn simulate(
     let capacity = capacity.max(1.0) as u64;
 
     let mut columns = vec![
-        ("LRU hit %", "exact-lru", None),
-        ("Belady hit %", "belady", None),
+        ("LRU hit", "exact-lru", None),
+        ("Belady hit", "belady", None),
     ];
     // A peer's policy of the same name is other code, and the simulated keys have no TTLs.
     let own = variant.policy.as_str();
     if trial.system.kind != Kind::Peer && own.starts_with(Scope::AllKeys.prefix()) {
-        columns.insert(0, ("simulated hit %", own, variant.values));
+        columns.insert(0, ("simulated hit", own, variant.values));
     }
-    for (label, policy, parameters) in columns {
+    for (name, policy, parameters) in columns {
         let settings = Settings {
             parameters,
             warm_up: warm_up_of(trial.scenario, trace)?,
             ..Settings::DEFAULT
         };
         let outcome = Policy::named(policy)?.replay(trace, capacity, &settings, trial.seed)?;
-        row.detail(label, 100.0 * outcome.hits as f64 / outcome.reads as f64);
+        row.put(
+            Metric::detail(name, Unit::Percent),
+            100.0 * outcome.hits as f64 / outcome.reads as f64,
+        );
     }
     Ok(())
 }
@@ -684,26 +716,26 @@ fn measure(
 
     let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;
     put_application(row, application, &setup);
-    row.higher_is_better(HIT_RATIO, hit_ratio);
-    row.lower_is_better(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
-    row.detail(MISSES, 100.0 - hit_ratio);
-    row.detail(
+    row.put(HIT_RATIO, hit_ratio);
+    row.put(CPU, cpu.map(|cpu| 1e6 * cpu / steps.len() as f64));
+    row.put(MISSES, 100.0 - hit_ratio);
+    row.put(
         REFUSED,
         100.0 * answered.refused as f64 / answered.writes as f64,
     );
     // A guess at the cache entries must not look like a promise for the other keys.
     let is_guess = application.other_keys.is_none() && application.is_cache();
-    row.highest(LOST, (!is_guess).then_some(answered.lost.len() as f64));
+    row.put(LOST, (!is_guess).then_some(answered.lost.len() as f64));
 
-    if trial.scenario.given(WORKLOAD.name).is_none() {
+    if trial.get(WORKLOAD).is_none() {
         put_entries(client, &answered, row)?;
     }
-    row.detail(
-        "evicted",
+    row.put(
+        EVICTED,
         evicted(client)?.saturating_sub(evicted_before) as f64,
     );
-    row.detail("used MB", client.used_memory()?.map(megabytes));
-    row.detail("k ops/s", steps.len() as f64 / seconds / 1e3);
+    row.put(USED, client.used_memory()?.map(megabytes));
+    row.put(THROUGHPUT, steps.len() as f64 / seconds / 1e3);
     put_errors(row, &answered.failed);
     if answered.hits == 0 && answered.lookups > 0 {
         row.note(ALL_MISSED);
@@ -717,7 +749,7 @@ fn put_application(row: &mut Row, application: &Application, setup: &Setup) {
     if let Some(text) = &application.too_short {
         row.note(text);
     }
-    row.detail(PERMANENT_KEYS, application.permanent_keys().len() as f64);
+    row.put(PERMANENT_KEYS, application.permanent_keys().len() as f64);
 
     let Some(others) = application.other_keys else {
         return;
@@ -752,13 +784,24 @@ fn put_entries(client: &mut Client, answered: &Answered, row: &mut Row) -> Resul
 
     let [without_ttl, with_ttl] = answered.refilled;
     // No key expires or is deleted, so each key that was created and is gone was evicted.
-    row.detail(EVICTED_WITH_TTL, with_ttl.saturating_sub(expiring) as f64);
-    row.detail(
+    row.put(EVICTED_WITH_TTL, with_ttl.saturating_sub(expiring) as f64);
+    row.put(
         EVICTED_WITHOUT_TTL,
         (without_ttl + expiring).saturating_sub(keys) as f64,
     );
-    row.detail(KEYS_AT_END, keys as f64);
+    row.put(KEYS_AT_END, keys as f64);
     Ok(())
+}
+
+fn expected_seconds(run: Outline<'_>) -> f64 {
+    /// How fast a server gets the keys of a recording.
+    const RESTORED_BYTES_PER_SECOND: f64 = 100e6;
+
+    let file = WORKLOAD
+        .first_in(run.params)
+        .and_then(|path| std::fs::metadata(path).ok());
+    let restoring = file.map_or(0.0, |file| file.len() as f64 / RESTORED_BYTES_PER_SECOND);
+    run.trials() * policy_count(run.params) as f64 * (restoring + 0.8)
 }
 
 #[cfg(test)]

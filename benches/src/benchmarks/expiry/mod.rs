@@ -18,8 +18,8 @@ pub(crate) use self::watch::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
 use self::watch::{PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
 use crate::load::{Client, key_name, value};
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
@@ -28,33 +28,40 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Mass expiry",
     text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
         after the last expire time; curves show the median round.",
-    params: &[
-        Parameter::text(
-            "jitter",
-            "0,5",
-            "TTL jitter in seconds; with 0, all keys expire in the same millisecond",
-        )
-        .within(0.0, 1e4),
-        KEYS,
-        Parameter::integer(
-            "fields",
-            "",
-            "let hash fields expire instead of keys; each hash has this many",
-        )
-        .with_role(Role::Data),
-        BYTES,
-        Parameter::text(
-            "seconds",
-            "0.5",
-            "how long GETs are measured before the first key expires, and after the last is gone",
-        )
-        .within(0.01, 1e3),
-        CORES,
-    ],
-    has_servers: true,
+    params: parameters![JITTER, KEYS, FIELDS, BYTES, SECONDS, CORES,],
     rounds: 5,
     measure: round,
+    servers: "expiry-cycle=ordered,sampled",
+    ..Benchmark::DEFAULT
 };
+
+pub(crate) const JITTER: Parameter<Duration> = Parameter::new(
+    "jitter",
+    "0,5",
+    "TTL jitter in seconds; with 0, all keys expire in the same millisecond",
+)
+.within(0.0, 1e4);
+const FIELDS: Parameter<Option<u32>> = Parameter::new(
+    "fields",
+    "",
+    "let hash fields expire instead of keys; each hash has this many",
+)
+.with_role(Role::Data);
+const SECONDS: Parameter<Duration> = Parameter::new(
+    "seconds",
+    "0.5",
+    "how long GETs are measured before the first key expires, and after the last is gone",
+)
+.within(0.01, 1e3);
+
+const PER_KEY: Metric = Metric::detail("memory per key", Unit::Bytes).labeled("B/key");
+const PER_KEY_WITH_TTL: Metric =
+    Metric::detail("memory per key with a TTL", Unit::Bytes).labeled("B/key with TTL");
+const RSS_PER_KEY: Metric = Metric::detail("RSS per key", Unit::Bytes).labeled("RSS/key");
+const RSS_WITH_TTL: Metric =
+    Metric::detail("RSS per key with a TTL", Unit::Bytes).labeled("RSS/key with TTL");
+const RSS_AFTERWARDS: Metric =
+    Metric::detail("RSS per key afterwards", Unit::Bytes).labeled("RSS/key afterwards");
 
 /// The time that the schedule allows for writing the keys, as a multiple of the time without TTLs. If it is too
 /// short, the measurement begins again with the next factor.
@@ -88,7 +95,7 @@ fn round(round: &mut Round) -> Result<()> {
 
 fn baseline(trial: Trial<'_>) -> Result<Baseline> {
     let server = trial.start_server(&[])?;
-    let keys = trial.scenario.u32_of("keys");
+    let keys = trial.get(KEYS);
     let mut client = server.client()?;
     let used = client.used_memory()?;
     let resident = server.process.resident_bytes()?;
@@ -103,9 +110,9 @@ fn baseline(trial: Trial<'_>) -> Result<Baseline> {
 
 /// Writes all keys or fields, with the expire times of a schedule if there is one.
 fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>) -> Result<()> {
-    let data = value(trial.scenario.usize_of("bytes"));
-    let fields = trial.scenario.u32_of("fields");
-    client.send_each(trial.scenario.u32_of("keys"), |number, out| {
+    let data = value(trial.get(BYTES));
+    let fields = trial.get(FIELDS).unwrap_or_default();
+    client.send_each(trial.get(KEYS), |number, out| {
         let key = key_name(number / fields.max(1));
         let field = number
             .checked_rem(fields)
@@ -131,23 +138,19 @@ fn measure(
     fill: Duration,
     row: &mut Row,
 ) -> Result<bool> {
-    let keys = trial.scenario.u32_of("keys");
+    let keys = trial.get(KEYS);
     let process = server.process;
     let mut monitor = server.client()?;
     let prober = server.client()?;
-    monitor.call(&[
-        "SET",
-        PERMANENT_KEY,
-        &value(trial.scenario.usize_of("bytes")),
-    ])?;
+    monitor.call(&["SET", PERMANENT_KEY, &value(trial.get(BYTES))])?;
     let used = monitor.used_memory()?;
     let resident = process.resident_bytes()?;
 
-    let baseline_time = trial.scenario.duration_of("seconds");
+    let baseline_time = trial.get(SECONDS);
     let lead = fill + baseline_time;
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
-        spread_ms: u64::try_from(trial.scenario.duration_of("jitter").as_millis())?,
+        spread_ms: u64::try_from(trial.get(JITTER).as_millis())?,
     };
     let clock = Clock::of(&schedule)?;
 
@@ -168,11 +171,11 @@ fn measure(
     let when_free = used.zip(full_used).map(when_free);
     watch.until_all_are_gone(when_free, row)?;
 
-    row.detail("B/key", baseline.used);
-    row.detail("B/key with TTL", growth_of_each(used, full_used, keys));
-    row.detail("RSS/key", baseline.resident);
+    row.put(PER_KEY, baseline.used);
+    row.put(PER_KEY_WITH_TTL, growth_of_each(used, full_used, keys));
+    row.put(RSS_PER_KEY, baseline.resident);
     let per_key = |after| growth_of_each(resident, after, keys);
-    row.detail("RSS/key with TTL", per_key(full_resident));
-    row.detail("RSS/key afterwards", per_key(process.resident_bytes()?));
+    row.put(RSS_WITH_TTL, per_key(full_resident));
+    row.put(RSS_AFTERWARDS, per_key(process.resident_bytes()?));
     Ok(true)
 }

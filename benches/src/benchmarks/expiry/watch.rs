@@ -12,20 +12,32 @@ use dovetail_testkit::Value;
 
 use super::probes::{Probe, Probes, Timeline};
 use super::schedule::{Clock, Schedule};
+use super::{FIELDS, SECONDS};
+use crate::benchmarks::common::KEYS;
 use crate::load::{Client, ReplyCounts};
 use crate::measure::{Process, ThreadClock, ThreadTimes};
 use crate::parameters::Scenario;
-use crate::record::{Plot, Row};
+use crate::record::{Metric, Plot, Row, Unit};
 
 /// The key that the measured GETs read. It has no TTL.
 pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
 const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
 
-pub(crate) const STALL: &str = "max stall in server CPU time during expiry, ms";
-pub(crate) const PREEMPTED: &str = "server preempted in that stall, ms";
-pub(crate) const DELETED: &str = "time to delete all expired keys, s";
-pub(crate) const STALE: &str = "max stale keys, k";
+pub(crate) const STALL: Metric =
+    Metric::lower_is_better("max stall in server CPU time during expiry", Unit::Millis);
+pub(crate) const PREEMPTED: Metric = Metric::detail("server preempted in that stall", Unit::Millis)
+    .labeled("server preempted in that stall, ms");
+pub(crate) const DELETED: Metric =
+    Metric::lower_is_better("time to delete all expired keys", Unit::Seconds);
+pub(crate) const STALE: Metric =
+    Metric::detail("max stale keys", Unit::Thousands).labeled("max stale keys, k");
+const CPU_P999: Metric = Metric::detail("CPU p99.9", Unit::Micros);
+const BASELINE_P999: Metric = Metric::detail("baseline p99.9", Unit::Micros);
+const MOST_DELETED: Metric = Metric::detail("99% deleted", Unit::Seconds);
+const MEMORY_FREED: Metric = Metric::detail("memory freed", Unit::Seconds);
+const CPU_PER_KEY: Metric = Metric::detail("CPU time per key", Unit::Micros).labeled("CPU us/key");
+const NOT_DELETED: Metric = Metric::highest("not deleted", Unit::Number);
 /// The title of the curve with the slowest GET of each interval, in microseconds.
 pub(crate) const LATENCY_CURVE: &str = "max GET latency over time";
 
@@ -90,7 +102,7 @@ impl Watch {
         schedule: Schedule,
         clock: Clock,
     ) -> Result<Self> {
-        let margin_s = scenario.number_of("seconds");
+        let margin_s = scenario.get(SECONDS).as_secs_f64();
         let timeline = Timeline::new(-margin_s, TIMELINE_BUCKET_S);
         Ok(Self {
             process,
@@ -101,8 +113,8 @@ impl Watch {
             clock,
             schedule,
             margin_s,
-            items: scenario.number_of("keys"),
-            items_per_key: scenario.number_of("fields").max(1.0),
+            items: f64::from(scenario.get(KEYS)),
+            items_per_key: scenario.get(FIELDS).map_or(1.0, f64::from),
             asked: f64::NEG_INFINITY,
             left: timeline.clone(),
             longest: timeline,
@@ -150,23 +162,23 @@ impl Watch {
         let since_last = |time: f64| (time - spread_s).max(0.0);
         let cpu = during.cpu.percentiles();
         let mut wall = during.wall.percentiles();
-        row.lower_is_better(STALL, cpu.max.max(after.cpu.percentiles().max) / 1e3);
+        row.put(STALL, cpu.max.max(after.cpu.percentiles().max) / 1e3);
         let all_gone = (left == 0.0).then(|| since_last(time));
-        row.lower_is_better(DELETED, all_gone);
-        row.detail(PREEMPTED, 1e3 * during.longest.1.as_secs_f64());
-        row.detail("CPU p99.9 us", cpu.p999);
+        row.put(DELETED, all_gone);
+        row.put(PREEMPTED, 1e3 * during.longest.1.as_secs_f64());
+        row.put(CPU_P999, cpu.p999);
         wall.max = wall.max.max(after.wall.percentiles().max);
-        row.latency_details("", wall);
-        row.detail("baseline p99.9 us", before.wall.percentiles().p999);
-        row.detail("99% deleted s", most_gone.map(since_last));
-        row.detail("memory freed s", freed_at.map(since_last));
-        row.detail(STALE, overdue / 1e3);
+        row.latency_details(wall);
+        row.put(BASELINE_P999, before.wall.percentiles().p999);
+        row.put(MOST_DELETED, most_gone.map(since_last));
+        row.put(MEMORY_FREED, freed_at.map(since_last));
+        row.put(STALE, overdue / 1e3);
 
         // Subtract what the GETs cost, as measured in the baseline.
         let get_cpu = baseline.cpu * during.count as f64 / before.count as f64;
         let expiry_cpu = (used.cpu - get_cpu).max(0.0);
-        row.detail("CPU us/key", 1e6 * expiry_cpu / self.items);
-        row.highest("not deleted", (left > 0.0).then_some(left));
+        row.put(CPU_PER_KEY, 1e6 * expiry_cpu / self.items);
+        row.put(NOT_DELETED, (left > 0.0).then_some(left));
         if during.disturbed as f64 > DISTURBED * during.count as f64 {
             row.note("the load generator was preempted");
         }

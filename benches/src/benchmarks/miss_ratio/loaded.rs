@@ -2,7 +2,10 @@
 
 use anyhow::{Context as _, Result};
 
-use crate::parameters::{number, rounded_down, values_of};
+use super::{
+    COLUMNS, FORMAT, HEADER, SAMPLE, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
+};
+use crate::parameters::{rounded_down, values_of};
 use crate::round::Round;
 use crate::trace::synthetic::Synthetic;
 use crate::trace::{Format, Sample, TextOptions, TraceSelection};
@@ -11,31 +14,28 @@ use crate::trace::{Format, Sample, TextOptions, TraceSelection};
 /// `requests` allows fewer.
 pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelection> {
     let scenario = round.scenarios().remove(0);
-    let whole = |param| scenario.given(param).map(|_| scenario.u32_of(param));
-    let columns = scenario.given("columns").map(str::parse).transpose();
+
+    let columns = scenario.get(COLUMNS).map(str::parse).transpose();
     let default = Synthetic::default();
-    let decimal = |param| scenario.given(param).and_then(number);
+    let requests = scenario.get(TRACE_REQUESTS);
 
     Ok(TraceSelection {
-        folder: scenario.given("traces").map(Into::into),
-        names: values_of(&round.params, "trace").to_vec(),
-        format: scenario.given("format").and_then(Format::named),
+        folder: scenario.get(TRACES).map(Into::into),
+        names: values_of(&round.params, TRACE.name).to_vec(),
+        format: scenario.get(FORMAT).and_then(Format::named),
         text: TextOptions {
             columns: columns.context("columns")?,
-            separator: scenario.given("separator").map(str::parse).transpose()?,
-            has_header: scenario.given("header").map(|answer| answer == "yes"),
+            separator: scenario.get(SEPARATOR).map(str::parse).transpose()?,
+            has_header: scenario.get(HEADER),
         },
-        limit: whole("requests")
-            .into_iter()
-            .chain(limit)
-            .min()
-            .map(u64::from),
-        sample: decimal("sample")
+        limit: requests.into_iter().chain(limit).min().map(u64::from),
+        sample: scenario
+            .get(SAMPLE)
             .and_then(|percent| Sample::new(rounded_down((percent * 1e4).round()), round.seed)),
         synthetic: Synthetic {
-            keys: whole("keys").unwrap_or(default.keys),
-            requests: whole("requests").map_or(default.requests, |count| count as usize),
-            skew: decimal("skew").unwrap_or(default.skew),
+            keys: scenario.get(TRACE_KEYS).unwrap_or(default.keys),
+            requests: requests.map_or(default.requests, |count| count as usize),
+            skew: scenario.get(SKEW).unwrap_or(default.skew),
             seed: round.seed,
         },
     })

@@ -7,7 +7,7 @@ use crate::parameters::{Parameter, Scenario};
 use crate::trace::Trace;
 use crate::trace::timeline::scaled;
 
-pub(crate) const METADATA: Parameter = Parameter::text(
+pub(crate) const METADATA: Parameter<Option<&str>> = Parameter::new(
     "metadata",
     "",
     "whether the memory of a policy counts towards the cache size; default: free",
@@ -15,7 +15,7 @@ pub(crate) const METADATA: Parameter = Parameter::text(
 .one_of(|| vec!["free", CHARGED]);
 pub(super) const CHARGED: &str = "charged";
 
-pub(super) const BYTES: Parameter = Parameter::integer(
+pub(super) const BYTES: Parameter<Option<u32>> = Parameter::new(
     "bytes",
     "",
     "for metadata=charged, the value size of objects without sizes; default 200",
@@ -35,10 +35,7 @@ pub(super) fn unit_bytes(scenario: &Scenario, trace: &Trace) -> u64 {
     if trace.has_sizes() {
         return 1;
     }
-    let value = match scenario.given(BYTES.name) {
-        Some(_) => scenario.u32_of(BYTES.name),
-        None => DEFAULT_BYTES,
-    };
+    let value = scenario.get(BYTES).unwrap_or(DEFAULT_BYTES);
     KEY_OVERHEAD + u64::from(value)
 }
 

@@ -12,8 +12,10 @@ mod key_map;
 mod libcachesim;
 pub(super) mod loaded;
 mod metadata;
+mod over_traces;
 pub(crate) mod reference;
 pub(crate) mod replay;
+mod report;
 mod results;
 mod runner;
 mod sampling;
@@ -25,84 +27,91 @@ mod workers;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::{Scope, maxmemory_policies};
 
 use self::metadata::CHARGED;
 pub(crate) use self::metadata::METADATA;
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
-pub(crate) use self::results::SKIPPED;
+
 use self::shard::Shard;
-pub(crate) use self::size::{CACHE, CacheSize};
+use self::size::CacheSize;
 use self::workers::{Plan, Setup};
-use crate::parameters::{Parameter, Role, Scenario, owned, seconds, values_of};
+use super::common::CORES;
+use crate::parameters::{
+    Only, Parameter, Parameters, Role, Scenario, number, owned, parameters, seconds, values_of,
+};
 use crate::plugins;
-use crate::record::{Row, distinct};
+use crate::record::{Metric, Row, Section, Unit, distinct};
 use crate::round::{Benchmark, Round};
 use crate::server::{Kind, System};
 use crate::sweep::{self, Variant};
 use crate::trace::{Format, Separator, Trace};
 
 /// The parameters that choose traces.
-pub(super) const TRACE: Parameter = Parameter::text(
+pub(super) const TRACE: Parameter<&str> = Parameter::new(
     "trace",
     "web12",
     "files, web12, orm-busy, cloudphysics, or synthetic: zipf, scan, shift",
 )
 .with_role(Role::Data);
-pub(super) const TRACES: Parameter = Parameter::text("traces", "", "a directory with trace files")
-    .with_role(Role::Setting)
-    .instead_of("trace");
-pub(super) const FORMAT: Parameter = Parameter::text(
+pub(super) const TRACES: Parameter<Option<&str>> =
+    Parameter::new("traces", "", "a directory with trace files")
+        .with_role(Role::Setting)
+        .instead_of(TRACE);
+pub(super) const FORMAT: Parameter<Option<&str>> = Parameter::new(
     "format",
     "",
     "the format of trace files whose names do not tell it",
 )
 .one_of(Format::names)
 .with_role(Role::Setting);
-pub(super) const HEADER: Parameter = Parameter::old_switch(
+pub(super) const HEADER: Parameter<Option<bool>> = Parameter::new(
     "header",
+    "",
     "whether text files begin with a header; default: detected",
-);
-pub(super) const SEPARATOR: Parameter = Parameter::text(
+)
+.with_role(Role::Setting);
+pub(super) const SEPARATOR: Parameter<Option<&str>> = Parameter::new(
     "separator",
     "",
     "what separates the columns of text files; default: detected",
 )
 .one_of(Separator::names)
 .with_role(Role::Setting);
-pub(super) const COLUMNS: Parameter = Parameter::text(
+pub(super) const COLUMNS: Parameter<Option<&str>> = Parameter::new(
     "columns",
     "",
     "the columns of text files, from 1: KEY or KEY:SIZE",
 )
 .with_role(Role::Setting);
-pub(super) const TRACE_KEYS: Parameter =
-    Parameter::integer("keys", "", "keys of synthetic traces; default 100k")
+pub(super) const TRACE_KEYS: Parameter<Option<u32>> =
+    Parameter::new("keys", "", "keys of synthetic traces; default 100k")
         .within(1.0, 1e8)
         .with_role(Role::Setting);
-pub(super) const SKEW: Parameter = Parameter::text(
+pub(super) const SKEW: Parameter<Option<f64>> = Parameter::new(
     "skew",
     "",
     "the Zipf exponent of the traces zipf and scan; default 0.99",
 )
 .within(0.0, 3.0)
 .with_role(Role::Setting);
-const SAMPLE: Parameter = Parameter::text(
+const SAMPLE: Parameter<Option<f64>> = Parameter::new(
     "sample",
     "",
     "replay only this percentage of the keys, in a cache that is as much smaller; default: all",
 )
 .percent_within(0.0001, 100.0)
 .with_role(Role::Setting);
-pub(super) const TRACE_REQUESTS: Parameter = Parameter::integer(
+pub(super) const TRACE_REQUESTS: Parameter<Option<u32>> = Parameter::new(
     "requests",
     "",
     "the most requests of each trace; default: all, and 1M of synthetic ones",
 )
 .with_role(Role::Setting);
 
-pub(super) const WARM_UP: Parameter = Parameter::count_or_percent(
+pub(super) const WARM_UP: Parameter<Option<&str>> = Parameter::count_or_percent(
     "warm-up",
     "requests that fill the cache but do not count, such as 100k, 20% or 10min of the trace; default: none",
 );
@@ -117,44 +126,18 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Trace-driven simulation, in-process, with the policy code of the server. belady is the offline optimum, \
         unless objects have sizes or TTLs. cache is the cache size: a percentage of the working set, a number of \
         objects, or bytes.",
-    params: &[
-        Parameter::text(
-            "policy",
-            "",
-            "policies to compare; default: all, which stands for those that can evict any key",
-        )
-        .one_of(policy_names)
-        .with_role(Role::List),
-        Parameter::text(
-            "baselines",
-            "",
-            "policies to add for comparison; default: fifo, and belady for traces of up to 5M requests",
-        )
-        .one_of(|| vec!["fifo", "belady", "none"])
-        .with_role(Role::List),
+    params: parameters![
+        POLICY,
+        BASELINES,
         TRACE,
-        Parameter::text(
-            CACHE,
-            "0.3%,1%,3%,10%,30%",
-            "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
-        )
-        .checked_by(CacheSize::normalized),
+        CACHE,
         METADATA,
-        metadata::BYTES,
+        metadata::BYTES.only_with(METADATA, &[CHARGED]),
         WARM_UP,
-        Parameter::integer(
-            "rate",
-            "10k",
-            "simulated requests per second, for the LRU clock, the LFU decay, and TTLs if a trace has no times",
-        ),
-        Parameter::integer("samples", "5", "maxmemory-samples").within(1.0, 64.0),
-        Parameter::integer("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9),
-        Parameter::integer(
-            "lfu-decay-time",
-            "1",
-            "minutes after which LFU counters decrease; 0 for never",
-        )
-        .within(0.0, 1e9),
+        RATE,
+        SAMPLES,
+        LFU_LOG_FACTOR,
+        LFU_DECAY_TIME,
         TRACES,
         FORMAT,
         COLUMNS,
@@ -164,38 +147,98 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         SKEW,
         TRACE_REQUESTS,
         SAMPLE,
-        Parameter::integer(
-            "threads",
-            "",
-            "replays at a time, each of which needs memory; default: one for each core",
-        )
-        .within(1.0, runner::MAX_THREADS as f64)
-        .with_role(Role::Execution),
-        Parameter::text(
-            "shard",
-            "",
-            "the share of the traces that this job takes, such as 2/8; compare joins the --json files",
-        )
-        .checked_by(Shard::normalized)
-        .with_role(Role::Execution),
+        THREADS,
+        SHARD,
     ],
-    has_servers: false,
+    uses_servers: Only::Never,
     rounds: 5,
     measure: round,
+    need: |params, param, value| {
+        need_of_traces(params, param, value).or_else(|| need_of_policies(params, param))
+    },
+    is_sweep: true,
+    limit: |params| METADATA.first_in(params).is_none().then_some(FREE_METADATA),
+    blocks: report::blocks,
+    exported: report::exported,
+    upgrade: add_percent_signs,
+    ..Benchmark::DEFAULT
 };
 
+const POLICY: Parameter<&str> = Parameter::list(
+    "policy",
+    "",
+    "policies to compare; default: all, which stands for those that can evict any key",
+)
+.one_of(policy_names);
+const BASELINES: Parameter<&str> = Parameter::list(
+    "baselines",
+    "",
+    "policies to add for comparison; default: fifo, and belady for traces of up to 5M requests",
+)
+.one_of(|| vec!["fifo", "belady", "none"]);
+const CACHE: Parameter<&str> = Parameter::new("cache",
+            "0.3%,1%,3%,10%,30%",
+            "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
+        )
+        .checked_by(CacheSize::normalized);
+const RATE: Parameter<u32> = Parameter::new(
+    "rate",
+    "10k",
+    "simulated requests per second, for the LRU clock, the LFU decay, and TTLs if a trace has no times",
+);
+const SAMPLES: Parameter<u32> =
+    Parameter::new("samples", "5", "maxmemory-samples").within(1.0, 64.0);
+const LFU_LOG_FACTOR: Parameter<u32> =
+    Parameter::new("lfu-log-factor", "10", "how slowly LFU counters grow").within(0.0, 1e9);
+const LFU_DECAY_TIME: Parameter<u32> = Parameter::new(
+    "lfu-decay-time",
+    "1",
+    "minutes after which LFU counters decrease; 0 for never",
+)
+.within(0.0, 1e9);
+const THREADS: Parameter<Option<u32>> = Parameter::new(
+    "threads",
+    "",
+    "replays at a time, each of which needs memory; default: one for each core",
+)
+.within(1.0, runner::MAX_THREADS as f64)
+.with_role(Role::Execution);
+const SHARD: Parameter<Option<&str>> = Parameter::new(
+    "shard",
+    "",
+    "the share of the traces that this job takes, such as 2/8; compare joins the --json files",
+)
+.checked_by(Shard::normalized)
+.with_role(Role::Execution);
+
 /// The labels of the results that the report also summarizes over all traces.
-pub(crate) const AGAINST_FIFO: &str = "miss ratio, % of FIFO";
-pub(crate) const CPU: &str = "CPU time per request, ns";
-pub(crate) const CPU_OVER_RANDOM: &str = "ns over random";
-pub(crate) const MEMORY: &str = "metadata per key, bytes";
-pub(crate) const ABOVE_FIFO: &str = "points above FIFO";
-pub(crate) const BELOW_BELADY: &str = "points below Belady";
-pub(crate) const GAP: &str = "gap closed %";
-pub(crate) const MOST_STEPS: &str = "max steps";
-pub(crate) const HIT_RATIO: &str = "hit ratio, %";
-pub(crate) const MISS_RATIO: &str = "miss ratio, %";
-pub(crate) const BYTE_MISS_RATIO: &str = "byte miss ratio, %";
+pub(crate) const AGAINST_FIFO: Metric =
+    Metric::lower_is_better("miss ratio against FIFO", Unit::Percent)
+        .labeled("miss ratio, % of FIFO");
+pub(crate) const CPU: Metric = Metric::lower_is_better("CPU time per request", Unit::Nanos);
+pub(crate) const CPU_OVER_RANDOM: Metric =
+    Metric::detail("CPU time over random", Unit::Nanos).labeled("ns over random");
+pub(crate) const MEMORY: Metric = Metric::lower_is_better("metadata per key", Unit::Bytes);
+pub(crate) const ABOVE_FIFO: Metric = Metric::detail("points above FIFO", Unit::Number);
+pub(crate) const BELOW_BELADY: Metric = Metric::detail("points below Belady", Unit::Number);
+pub(crate) const GAP: Metric = Metric::detail("gap closed", Unit::Percent);
+pub(crate) const MOST_STEPS: Metric = Metric::highest("max steps", Unit::Number);
+pub(crate) const HIT_RATIO: Metric =
+    Metric::detail("hit ratio", Unit::Percent).labeled("hit ratio, %");
+pub(crate) const MISS_RATIO: Metric = Metric::lower_is_better("miss ratio", Unit::Percent);
+pub(crate) const BYTE_MISS_RATIO: Metric =
+    Metric::lower_is_better("byte miss ratio", Unit::Percent);
+const CACHED_KEYS: Metric = Metric::detail("cached keys", Unit::Number);
+const CAPACITY: Metric = Metric::detail("capacity", Unit::Number);
+const HITS: Metric = Metric::detail("hits", Unit::Number);
+const EVICTIONS: Metric = Metric::detail("evictions", Unit::Number);
+const EXPIRED: Metric = Metric::detail("expired", Unit::Number);
+const REFUSED_WRITES: Metric = Metric::detail("refused writes", Unit::Number);
+const UNKNOWN_TTLS: Metric =
+    Metric::detail("fills of unknown TTL", Unit::Percent).labeled("fills of unknown TTL, %");
+const PEAK_PER_KEY: Metric =
+    Metric::detail("peak memory per key", Unit::Bytes).labeled("peak B/key");
+const P999_STEPS: Metric = Metric::highest("p99.9 steps", Unit::Number);
 
 /// The policies that may evict any key, by their names without `allkeys-`, and the reference policies.
 fn policies_for_all_keys() -> Vec<&'static str> {
@@ -231,7 +274,7 @@ fn system_of(variant: &Variant) -> System {
 fn policies_of(round: &Round) -> Vec<String> {
     let mut all = policies_for_all_keys();
     all.retain(|&name| name != "belady");
-    match values_of(&round.params, "policy") {
+    match values_of(&round.params, POLICY.name) {
         [] => owned(&all),
         given => distinct(given.iter().flat_map(|name| match name.as_str() {
             "all" => owned(&all),
@@ -242,7 +285,7 @@ fn policies_of(round: &Round) -> Vec<String> {
 
 /// The policies that are added to those of the user.
 fn baselines_of(round: &Round) -> Vec<String> {
-    match values_of(&round.params, "baselines") {
+    match values_of(&round.params, BASELINES.name) {
         [] => owned(&["fifo", "belady"]),
         given => given
             .iter()
@@ -259,21 +302,35 @@ fn is_long(trace: &Trace) -> bool {
 /// The number of requests that the parameter `warm-up` stands for. Fails if none would be left.
 pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
     let requests = trace.timeline.end().requests;
-    let warm_up = match seconds(scenario.text_of(WARM_UP.name)) {
+    let warm_up = match seconds(scenario.text(WARM_UP)) {
         Some(seconds) => trace
             .timeline
             .requests_within(seconds)
             .context(trace.name().to_owned())?,
-        None => scenario.part_of(WARM_UP.name, requests),
+        None => part_of(scenario.text(WARM_UP), requests),
     };
 
     ensure!(
         warm_up < requests,
         "warm-up={} leaves none of the {requests} requests of {}: choose a shorter one, such as warm-up=20%",
-        scenario.text_of(WARM_UP.name),
+        scenario.text(WARM_UP),
         trace.name()
     );
     Ok(warm_up)
+}
+
+/// The number in `text`, which is a count or a percentage of `total`; 0 if it is empty.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast saturates"
+)]
+fn part_of(text: &str, total: u64) -> u64 {
+    let of_total = text
+        .strip_suffix('%')
+        .and_then(number)
+        .map(|percent| total as f64 * percent / 100.0);
+    of_total.or(number(text)).unwrap_or(0.0) as u64
 }
 
 /// Replays each trace through each policy, in all rounds that the run allows at once.
@@ -285,7 +342,7 @@ fn round(round: &mut Round) -> Result<()> {
     variants.extend(baselines.iter().map(|name| Variant::plain(name)));
     let variants = distinct(variants);
 
-    let is_belady_optional = values_of(&round.params, "baselines").is_empty()
+    let is_belady_optional = values_of(&round.params, BASELINES.name).is_empty()
         && !policies.iter().any(|name| name == "belady");
     let is_slow_baseline = |variant: &Variant| is_belady_optional && variant.policy == "belady";
     let selection = loaded::selection(round, None)?;
@@ -312,9 +369,9 @@ fn round(round: &mut Round) -> Result<()> {
 /// Adds the results that compare a policy with `fifo`, `belady` and `random`, as far as those have run. The rows are those
 /// of one scenario in one round.
 fn relate_to_baselines(rows: &mut [Row]) {
-    let value_of_policy = |policy: &str, label: &str| {
+    let value_of_policy = |policy: &str, metric: Metric| {
         let row = rows.iter().find(|row| row.system == policy)?;
-        row.value_of(label)
+        row.get(metric)
     };
     let fifo = value_of_policy("fifo", HIT_RATIO);
     let belady = value_of_policy("belady", HIT_RATIO);
@@ -323,21 +380,21 @@ fn relate_to_baselines(rows: &mut [Row]) {
     let minus = |one: Option<f64>, other: Option<f64>| Some(one? - other?);
 
     for row in rows {
-        let hits = row.value_of(HIT_RATIO);
+        let hits = row.get(HIT_RATIO);
         let above_fifo = minus(hits, fifo);
-        row.detail(ABOVE_FIFO, above_fifo);
-        row.detail(BELOW_BELADY, minus(belady, hits));
+        row.put(ABOVE_FIFO, above_fifo);
+        row.put(BELOW_BELADY, minus(belady, hits));
         let gap = above_fifo.zip(minus(belady, fifo));
-        row.detail(GAP, gap.map(|(closed, whole)| 100.0 * closed / whole));
-        row.detail(CPU_OVER_RANDOM, minus(row.value_of(CPU), random));
+        row.put(GAP, gap.map(|(closed, whole)| 100.0 * closed / whole));
+        row.put(CPU_OVER_RANDOM, minus(row.get(CPU), random));
 
-        let both = row.value_of(MISS_RATIO).zip(above_fifo);
-        row.lower_is_better(
+        let both = row.get(MISS_RATIO).zip(above_fifo);
+        row.put(
             AGAINST_FIFO,
             both.map(|(misses, above)| 100.0 * (misses / (misses + above))),
         );
         // It is shown right after the miss ratio.
-        if row.value_of(AGAINST_FIFO).is_some() {
+        if row.get(AGAINST_FIFO).is_some() {
             row.metrics[1..].rotate_right(1);
         }
     }
@@ -346,10 +403,10 @@ fn relate_to_baselines(rows: &mut [Row]) {
 fn settings_of(setup: &Setup, variant: &Variant) -> Settings {
     let scenario = &setup.scenario;
     Settings {
-        rate: scenario.u32_of("rate"),
-        samples: scenario.u32_of("samples"),
-        log_factor: scenario.u32_of("lfu-log-factor"),
-        decay_minutes: scenario.u32_of("lfu-decay-time"),
+        rate: scenario.get(RATE),
+        samples: scenario.get(SAMPLES),
+        log_factor: scenario.get(LFU_LOG_FACTOR),
+        decay_minutes: scenario.get(LFU_DECAY_TIME),
         parameters: variant.values,
         warm_up: setup.warm_up,
     }
@@ -369,7 +426,7 @@ fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Out
     let settings = settings_of(setup, variant);
     let replay = |capacity| policy.replay(&setup.trace, capacity, &settings, seed);
 
-    let outcome = if setup.scenario.text_of(METADATA.name) == CHARGED {
+    let outcome = if setup.scenario.get(METADATA) == Some(CHARGED) {
         let unit_bytes = metadata::unit_bytes(&setup.scenario, &setup.trace);
         metadata::replay_charged(policy, setup.capacity, unit_bytes, replay)?
     } else {
@@ -395,15 +452,15 @@ fn row_of(
     let mut row = Row::new(&setup.scenario, &system_of(variant));
     put_counts(&mut row, trace, setup.capacity, outcome);
     if is_timed && let Some(cost) = outcome.cost {
-        row.lower_is_better(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
+        row.put(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
     }
     put_cost(&mut row, trace, policy, outcome);
 
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
     }
-    if setup.scenario.text_of(METADATA.name) == CHARGED {
-        row.detail("cached keys", outcome.cached_keys as f64);
+    if setup.scenario.get(METADATA) == Some(CHARGED) {
+        row.put(CACHED_KEYS, outcome.cached_keys as f64);
         if matches!(policy, Policy::Reference(_)) {
             row.note("not charged: only the simulator has this policy");
         }
@@ -422,35 +479,32 @@ fn row_of(
 /// Adds the miss ratios, and the counts behind them.
 fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
     let percent = |part: u64, whole: u64| 100.0 * part as f64 / whole as f64;
-    row.lower_is_better(
+    row.put(
         MISS_RATIO,
         percent(outcome.reads - outcome.hits, outcome.reads),
     );
     if trace.has_sizes() {
         let missed = outcome.read_bytes - outcome.hit_bytes;
-        row.lower_is_better(BYTE_MISS_RATIO, percent(missed, outcome.read_bytes));
+        row.put(BYTE_MISS_RATIO, percent(missed, outcome.read_bytes));
     }
 
-    row.detail(HIT_RATIO, percent(outcome.hits, outcome.reads));
-    row.detail("capacity", capacity as f64);
+    row.put(HIT_RATIO, percent(outcome.hits, outcome.reads));
+    row.put(CAPACITY, capacity as f64);
     if trace.sampled_share() < 1.0 {
         row.note("estimated from a sample of the keys");
     }
 
-    row.detail("hits", outcome.hits as f64);
-    row.detail("evictions", outcome.evictions as f64);
-    row.detail(
-        "expired",
-        trace.has_ttls().then_some(outcome.expired as f64),
-    );
-    row.detail(
-        "refused writes",
+    row.put(HITS, outcome.hits as f64);
+    row.put(EVICTIONS, outcome.evictions as f64);
+    row.put(EXPIRED, trace.has_ttls().then_some(outcome.expired as f64));
+    row.put(
+        REFUSED_WRITES,
         (outcome.refused > 0).then_some(outcome.refused as f64),
     );
 
     let unknown = outcome.fills_of_unknown_ttl;
-    row.detail(
-        "fills of unknown TTL, %",
+    row.put(
+        UNKNOWN_TTLS,
         (unknown > 0).then(|| percent(unknown, outcome.fills)),
     );
 }
@@ -469,10 +523,60 @@ fn put_cost(row: &mut Row, trace: &Trace, policy: Policy, outcome: &Outcome) {
 
     let marks = metadata::mark_bytes(policy, outcome);
     let per_key = |bytes: u64| (bytes + marks) as f64 / outcome.cached_keys as f64;
-    row.lower_is_better(MEMORY, per_key(cost.bytes));
-    row.detail("peak B/key", per_key(cost.bytes_peak));
-    row.highest("p99.9 steps", cost.steps_p999 as f64);
-    row.highest(MOST_STEPS, cost.steps_max as f64);
+    row.put(MEMORY, per_key(cost.bytes));
+    row.put(PEAK_PER_KEY, per_key(cost.bytes_peak));
+    row.put(P999_STEPS, cost.steps_p999 as f64);
+    row.put(MOST_STEPS, cost.steps_max as f64);
+}
+
+const FREE_METADATA: &str = "The metadata of a policy does not count towards the cache size, although it does in a \
+    server. To compare at equal memory, add metadata=charged.";
+
+/// The trace that a parameter needs, if `params` lack it.
+pub(super) fn need_of_traces(params: &Parameters, param: &str, _value: &str) -> Option<String> {
+    const BUILT_IN: [&str; 6] = ["web12", "orm-busy", "cloudphysics", "zipf", "scan", "shift"];
+
+    let only = if param == TRACE_KEYS.name {
+        Only::With(TRACE.name, &["zipf", "scan", "shift"])
+    } else if param == SKEW.name {
+        Only::With(TRACE.name, &["zipf", "scan"])
+    } else if [FORMAT.name, COLUMNS.name, SEPARATOR.name, HEADER.name].contains(&param) {
+        Only::Unless(TRACE.name, &BUILT_IN)
+    } else {
+        Only::Always
+    };
+    only.need(params)
+}
+
+/// The policy that a parameter needs, if `params` lack it. No policies stand for all.
+fn need_of_policies(params: &Parameters, param: &str) -> Option<String> {
+    let users: &[&str] = if param == SAMPLES.name {
+        &["lru", "lrm", "lfu", "hyperbolic"]
+    } else if [LFU_LOG_FACTOR.name, LFU_DECAY_TIME.name].contains(&param) {
+        &["lfu"]
+    } else {
+        return None;
+    };
+    let may_use = |name: &&str| match Policy::named(name) {
+        Ok(Policy::Served(entry, _)) => {
+            let is_of_plugin = POLICIES.iter().all(|known| known.name != entry.name);
+            is_of_plugin || users.contains(&entry.name)
+        }
+        _ => *name == "all",
+    };
+    let policies = POLICY.all_in(params);
+    let is_used = policies.is_empty() || policies.iter().any(may_use);
+    (!is_used).then(|| format!("policy={}", users.join(" or ")))
+}
+
+/// Updates a sweep from the time when each cache size was a percentage. Only such sweeps have the parameter `cores`.
+fn add_percent_signs(section: &mut Section) {
+    for Row { scenario, .. } in &mut section.rows {
+        if scenario.has(CORES) {
+            *scenario = scenario.only(|param| param != CORES.name);
+            scenario.set(CACHE.name, &format!("{}%", scenario.text(CACHE)));
+        }
+    }
 }
 
 #[cfg(test)]

@@ -8,11 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::relate_to_baselines;
 use crate::measure::Machine;
-use crate::record::{Row, Section};
+use crate::record::{Row, SKIPPED, Section};
 use crate::trace::{Source, Stamp, TraceStats};
-
-/// The beginning of the remark on a trace that has no results.
-pub(crate) const SKIPPED: &str = "skipped ";
 
 /// Identifies a replay of a trace, by the indexes of its scenario and its policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use indicatif::ProgressBar;
 use super::results::{Entry, Results};
 use super::shard::Shard;
 use super::workers::{Plan, Queue, Unloaded};
+use super::{SHARD, THREADS};
 use crate::escape::{for_terminal, shell_line};
 use crate::parameters::{Role, number, rounded_down, texts_of, values_of};
 use crate::record::journal::{Header, Journal, Output};
@@ -48,7 +49,7 @@ pub(super) fn run(round: &mut Round, plan: &Plan) -> Result<Section> {
     let threads = threads_of(round);
     let mut sources = plan.selection.sources()?;
     let is_single = sources.len() == 1;
-    let shards = match values_of(&round.params, "shard").first() {
+    let shards = match values_of(&round.params, SHARD.name).first() {
         Some(text) => Some(Shard::parse(text)?.select(&mut sources, &command)),
         None => None,
     };
@@ -56,7 +57,7 @@ pub(super) fn run(round: &mut Round, plan: &Plan) -> Result<Section> {
     let mut results = Results::default();
     let mut files = None;
     if let Some(output) = &mut round.output {
-        let shard = values_of(&round.params, "shard").iter();
+        let shard = values_of(&round.params, SHARD.name).iter();
         let command = shard.fold(command, |command, shard| format!("{command} shard={shard}"));
         let journal = resume(output, command, &mut results)?;
         files = Some((&*output, journal));
@@ -91,7 +92,7 @@ pub(super) fn run(round: &mut Round, plan: &Plan) -> Result<Section> {
 
 /// The parameters and options on which the results of a trace depend.
 fn command_of(round: &Round) -> String {
-    let declared = round.benchmark.params;
+    let declared = round.benchmark.parameters();
     let mut params = round.params.clone();
     params.retain(|(name, _)| {
         let mut declared = declared.iter();
@@ -105,7 +106,7 @@ fn command_of(round: &Round) -> String {
 fn threads_of(round: &Round) -> usize {
     // This respects the affinity mask and the CPU quota of the cgroup, by which schedulers confine a job.
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    match number(&values_of(&round.params, "threads").concat()) {
+    match number(&values_of(&round.params, THREADS.name).concat()) {
         Some(threads) => rounded_down(threads) as usize,
         None => cores.min(MAX_THREADS as usize),
     }

@@ -2,11 +2,9 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use super::CACHE;
 use crate::parameters::{Scenario, number, rounded_down, whole, with_unit};
 use crate::trace::{MIN_OBJECTS, Trace};
-
-/// The name of the parameter.
-pub(crate) const CACHE: &str = "cache";
 
 /// The units of bytes, the largest first. They are powers of 1,024, as in `maxmemory`.
 const BYTE_UNITS: [(&str, u64); 5] = [
@@ -65,7 +63,7 @@ impl CacheSize {
 
     /// The size that a scenario has, if any.
     pub(crate) fn of(scenario: &Scenario) -> Option<Self> {
-        Self::parse(scenario.given(CACHE)?).ok()
+        Self::parse(scenario.find(CACHE)?).ok()
     }
 
     /// Checks a value of the parameter, and spells it so that equal sizes are equal texts.

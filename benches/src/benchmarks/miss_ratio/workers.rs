@@ -12,8 +12,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 
 use super::results::{Entry, Loaded, Replay, TraceResults};
-use super::size::{CACHE, CacheSize};
-use super::{is_long, is_worth_repeating, replay_of, row_of, warm_up_of};
+use super::size::CacheSize;
+use super::{CACHE, is_long, is_worth_repeating, replay_of, row_of, warm_up_of};
 use crate::parameters::Scenario;
 use crate::record::add_new;
 use crate::report::print_text;
@@ -204,7 +204,7 @@ impl Plan {
         let mut without_sizes = None;
         let mut setups = Vec::new();
         for (index, scenario) in self.scenarios.iter().enumerate() {
-            let size = CacheSize::parse(scenario.text_of(CACHE))?;
+            let size = CacheSize::parse(scenario.get(CACHE))?;
             let (capacity, warm_up) = match (size.capacity(trace), warm_up_of(scenario, trace)) {
                 (Ok(capacity), Ok(warm_up)) => (capacity, warm_up),
                 (Err(error), _) | (_, Err(error)) => {
@@ -247,8 +247,8 @@ impl Plan {
         let name = setup.trace.name();
         let seed = self.seed.wrapping_add(u64::from(replay.round));
         let outcome = replay_of(setup, variant, seed).with_context(|| {
-            let size = setup.scenario.text_of(CACHE);
-            format!("{} trace={name} {CACHE}={size}", variant.name())
+            let size = setup.scenario.get(CACHE);
+            format!("{} trace={name} cache={size}", variant.name())
         });
 
         for &round in [replay.round].iter().chain(repeats) {

@@ -5,7 +5,7 @@
 mod cost;
 mod shapes;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -13,9 +13,9 @@ use self::cost::{Cost, Files, settle};
 use self::shapes::{Data, SHAPES, Type};
 use super::common::{CORES, chosen, megabytes};
 use crate::load::{Client, Distribution, KeyStream, ReplyCounts};
-use crate::parameters::{Parameter, Role, rounded_down};
+use crate::parameters::{Parameter, Role, parameters, rounded_down};
 use crate::plugins;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Server, System, save};
 
@@ -25,40 +25,80 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     text: "Each server gets more data than its memory, and keeps them across kill -9. Values compress to half. CPU time \
         is that of all threads, until background work has ended. Reads, writes and the restart find no file in the \
         page cache.",
-    params: &[
-        Parameter::text("data", "all", "the kind of data")
-            .one_of(|| SHAPES.iter().map(|row| row.0).collect()),
-        Parameter::text("persistence", "hybrid", "Dovetail's persistence backend")
-            .one_of(|| {
-                Vec::from_iter(
-                    plugins::backends()
-                        .persistence()
-                        .iter()
-                        .map(|entry| entry.name),
-                )
-            })
-            .with_role(Role::List),
-        Parameter::integer("maxmemory", "256M", "the memory of each server, in bytes")
-            .within(2e6, 1e13),
-        Parameter::integer(
-            "size",
-            "",
-            "bytes of data; by default 1 to 10 times maxmemory, depending on their kind",
-        )
-        .within(1e3, 1e11),
-        Parameter::integer("length", "100k", "elements of a hash or a sorted set").within(2.0, 1e7),
-        Parameter::integer("requests", "20k", "requests of each kind after the load")
-            .within(1.0, 1e8)
-            .with_role(Role::Setting),
-        Parameter::text("quiet", "1", "idle seconds that end background work")
-            .within(0.001, 1e3)
-            .with_role(Role::Setting),
+    params: parameters![
+        DATA,
+        PERSISTENCE,
+        MAXMEMORY,
+        SIZE,
+        LENGTH.only_with(
+            DATA,
+            &["hashes", "sorted-sets", "cold-hashes", "cold-sorted-sets"]
+        ),
+        REQUESTS,
+        QUIET,
         CORES.with_default("free"),
     ],
-    has_servers: true,
     rounds: 1,
     measure: round,
+    suits: |peer| peer.is_kvrocks() || peer.has_tiering(),
+    need_of_servers: |servers, param| {
+        let is_unused = param == PERSISTENCE.name && servers.iter().all(System::is_kvrocks);
+        is_unused.then_some("a server besides Kvrocks")
+    },
+    ..Benchmark::DEFAULT
 };
+
+const DATA: Parameter<&str> = Parameter::new("data", "all", "the kind of data")
+    .one_of(|| SHAPES.iter().map(|row| row.0).collect());
+const PERSISTENCE: Parameter<&str> =
+    Parameter::list("persistence", "hybrid", "Dovetail's persistence backend").one_of(|| {
+        Vec::from_iter(
+            plugins::backends()
+                .persistence()
+                .iter()
+                .map(|entry| entry.name),
+        )
+    });
+const MAXMEMORY: Parameter<u64> =
+    Parameter::new("maxmemory", "256M", "the memory of each server, in bytes").within(2e6, 1e13);
+const SIZE: Parameter<Option<u64>> = Parameter::new(
+    "size",
+    "",
+    "bytes of data; by default 1 to 10 times maxmemory, depending on their kind",
+)
+.within(1e3, 1e11);
+const LENGTH: Parameter<u32> =
+    Parameter::new("length", "100k", "elements of a hash or a sorted set").within(2.0, 1e7);
+const REQUESTS: Parameter<u32> =
+    Parameter::new("requests", "20k", "requests of each kind after the load")
+        .within(1.0, 1e8)
+        .with_role(Role::Setting);
+const QUIET: Parameter<Duration> =
+    Parameter::new("quiet", "1", "idle seconds that end background work")
+        .within(0.001, 1e3)
+        .with_role(Role::Setting);
+
+const PEAK_RSS: Metric = Metric::lower_is_better("peak RSS", Unit::Megabytes);
+const LOAD_CPU: Metric =
+    Metric::lower_is_better("server CPU time per element loaded", Unit::Micros);
+const WRITE_AMPLIFICATION: Metric =
+    Metric::lower_is_better("bytes written per byte of data", Unit::Number);
+const SPACE_AMPLIFICATION: Metric =
+    Metric::lower_is_better("bytes on disk per byte of data", Unit::Number);
+const PEAK_SPACE: Metric = Metric::detail("peak on disk / data", Unit::Number);
+const DATA_SIZE: Metric = Metric::detail("data", Unit::Megabytes);
+const LOAD_TIME: Metric = Metric::detail("load", Unit::Seconds);
+const READ_CPU: Metric = Metric::lower_is_better("server CPU time per read", Unit::Micros);
+const DISK_PER_READ: Metric =
+    Metric::detail("read from disk per request", Unit::Bytes).labeled("disk B/read");
+const SKEWED_READ_CPU: Metric =
+    Metric::lower_is_better("server CPU time per read with Zipf 0.99", Unit::Micros);
+const WRITE_CPU: Metric = Metric::lower_is_better("server CPU time per write", Unit::Micros);
+const WRITTEN_PER_WRITE: Metric = Metric::lower_is_better("bytes written per write", Unit::Number);
+const RESTART_TIME: Metric = Metric::lower_is_better("first answer after kill -9", Unit::Seconds);
+const RESTART_READ: Metric = Metric::detail("restart read", Unit::Megabytes);
+const RESTART_CPU: Metric = Metric::detail("restart CPU", Unit::Seconds);
+const RESTART_PEAK_RSS: Metric = Metric::detail("restart peak RSS", Unit::Megabytes);
 
 /// The pipeline depth of requests for strings. Requests for collections have no pipeline.
 const STRING_PIPELINE: usize = 64;
@@ -70,14 +110,14 @@ fn round(round: &mut Round) -> Result<()> {
     let (kvrocks, mut others): (Vec<_>, Vec<_>) = systems.into_iter().partition(System::is_kvrocks);
     others.retain(System::has_tiering);
     round.systems = others;
-    round.split_systems_by("persistence")?;
+    round.split_systems_by(PERSISTENCE.name)?;
     round.systems.extend(kvrocks);
     round.measure_each(measure)
 }
 
 /// The system with the memory of the scenario, and with a log that survives the end of the process.
 fn configured(trial: Trial<'_>) -> System {
-    let memory = trial.scenario.number_of("maxmemory");
+    let memory = trial.get(MAXMEMORY) as f64;
     let backend = &trial.system.variant;
     let options = if trial.system.is_kvrocks() {
         let mebibytes = |share: f64| rounded_down(memory * share / f64::from(1 << 20)).max(1);
@@ -102,12 +142,12 @@ fn configured(trial: Trial<'_>) -> System {
 /// Loads, reads and changes the data. Then kills the server, and checks what it recovers.
 fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let shape = *chosen(trial, "data", SHAPES)?;
-    let bytes = match scenario.given("size") {
-        Some(_) => scenario.number_of("size"),
-        None => shape.times * scenario.number_of("maxmemory"),
+    let shape = *chosen(trial, DATA, SHAPES)?;
+    let bytes = match scenario.get(SIZE) {
+        Some(size) => size as f64,
+        None => shape.times * scenario.get(MAXMEMORY) as f64,
     };
-    let data = Data::new(shape, bytes, scenario.u32_of("length"));
+    let data = Data::new(shape, bytes, scenario.get(LENGTH));
 
     let system = configured(trial);
     let mut server = trial.testbed.start_empty(&system)?;
@@ -123,7 +163,7 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         run.reads(row)?;
         run.writes(row)?;
         let peak = server.process.peak_resident_bytes()?;
-        row.lower_is_better("peak RSS, MB", megabytes(peak));
+        row.put(PEAK_RSS, megabytes(peak));
         Ok(())
     })?;
 
@@ -165,20 +205,20 @@ impl Run<'_> {
         let (cost, peak) =
             (self.files).peak_during(|| Cost::of(self.server, data.elements, load))?;
 
-        row.lower_is_better("server CPU time per element loaded, us", cost.cpu_us);
+        row.put(LOAD_CPU, cost.cpu_us);
         let written = cost.written * f64::from(data.elements) / data.bytes();
-        row.lower_is_better("bytes written per byte of data", written);
+        row.put(WRITE_AMPLIFICATION, written);
         let space = self.files.space() as f64 / data.bytes();
-        row.lower_is_better("bytes on disk per byte of data", space);
-        row.detail("peak on disk / data", peak as f64 / data.bytes());
-        row.detail("data MB", data.bytes() / 1e6);
-        row.detail("load s", begin.elapsed().as_secs_f64());
+        row.put(SPACE_AMPLIFICATION, space);
+        row.put(PEAK_SPACE, peak as f64 / data.bytes());
+        row.put(DATA_SIZE, data.bytes() / 1e6);
+        row.put(LOAD_TIME, begin.elapsed().as_secs_f64());
         Ok(())
     }
 
     /// Measures reads of uniformly random elements and, for strings, of a Zipf distribution.
     fn reads(&self, row: &mut Row) -> Result<()> {
-        let requests = self.trial.scenario.u32_of("requests");
+        let requests = self.trial.get(REQUESTS);
         let mut client = self.server.client()?;
         let mut cost_of = |distribution, warm_up| {
             let mut keys = KeyStream::new(distribution, self.data.elements, self.trial.seed);
@@ -191,11 +231,11 @@ impl Run<'_> {
         };
 
         let uniform = cost_of(Distribution::Uniform, 0)?;
-        row.lower_is_better("server CPU time per read, us", uniform.cpu_us);
-        row.detail("disk B/read", uniform.read);
+        row.put(READ_CPU, uniform.cpu_us);
+        row.put(DISK_PER_READ, uniform.read);
         if self.data.shape.kind == Type::String {
             let skewed = cost_of(Distribution::Zipf { theta: 0.99 }, 2 * requests)?;
-            row.lower_is_better("server CPU time per read with Zipf 0.99, us", skewed.cpu_us);
+            row.put(SKEWED_READ_CPU, skewed.cpu_us);
         }
         Ok(())
     }
@@ -203,7 +243,7 @@ impl Run<'_> {
     /// Changes only elements with odd numbers, so the others can be checked afterwards.
     fn writes(&self, row: &mut Row) -> Result<()> {
         let data = self.data;
-        let requests = self.trial.scenario.u32_of("requests");
+        let requests = self.trial.get(REQUESTS);
         let mut keys = KeyStream::new(Distribution::Uniform, data.elements / 2, !self.trial.seed);
         let mut client = self.server.client()?;
 
@@ -222,13 +262,13 @@ impl Run<'_> {
         };
 
         let cost = (self.files).uncached(|| Cost::of(self.server, requests, write))?;
-        row.lower_is_better("server CPU time per write, us", cost.cpu_us);
-        row.lower_is_better("bytes written per write", cost.written);
+        row.put(WRITE_CPU, cost.cpu_us);
+        row.put(WRITTEN_PER_WRITE, cost.written);
         Ok(())
     }
 
     fn settle(&self) -> Result<()> {
-        settle(self.server, self.trial.scenario.duration_of("quiet"))
+        settle(self.server, self.trial.get(QUIET))
     }
 }
 
@@ -262,12 +302,12 @@ fn recovered(server: &Server, data: Data, row: &mut Row) -> Result<()> {
     let mut client = server.client()?;
     check(&mut client, data, &[data.elements / 4 * 2])?;
     let took = server.ready_after + begin.elapsed();
-    row.lower_is_better("first answer after kill -9, s", took.as_secs_f64());
+    row.put(RESTART_TIME, took.as_secs_f64());
     let read = server.process.fields_of("io")?.integer("read_bytes")?;
-    row.detail("restart read MB", megabytes(read));
-    row.detail("restart CPU s", server.process.usage()?.cpu);
+    row.put(RESTART_READ, megabytes(read));
+    row.put(RESTART_CPU, server.process.usage()?.cpu);
     let peak = server.process.peak_resident_bytes()?;
-    row.detail("restart peak RSS MB", megabytes(peak));
+    row.put(RESTART_PEAK_RSS, megabytes(peak));
     let step = data.elements.div_ceil(CHECKED).next_multiple_of(2);
     let elements = Vec::from_iter((0..data.elements).step_by(step as usize));
     check(&mut client, data, &elements)

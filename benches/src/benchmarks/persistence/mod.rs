@@ -6,6 +6,7 @@
 pub(crate) mod period;
 pub(crate) mod power_failure;
 pub(crate) mod recovery;
+mod screen;
 pub(crate) mod snapshots;
 pub(crate) mod sync_journal;
 
@@ -14,10 +15,12 @@ use anyhow::Result;
 use self::power_failure::PowerFailure;
 use super::common::{BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
 use super::replay;
+use crate::benchmarks::initial_keys::SetupTimes;
 use crate::load::Client;
-use crate::parameters::{Parameter, Parameters, values_of};
-use crate::round::{Benchmark, Round, Trial};
+use crate::parameters::{Only, Parameter, Parameters, parameters, values_of};
+use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::{Kind, Server, System, await_idle, save};
+use std::time::Duration;
 
 pub(crate) const NAME: &str = "persistence";
 
@@ -28,40 +31,64 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         many AOF rewrites as the growth of the AOF causes. Throughput is measured in a closed loop. The loss \
         is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
         server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
-    params: &[
+    params: parameters![
         replay::WORKLOAD,
-        Parameter::text(
-            "period",
-            "60",
-            "seconds from one snapshot to the next, as in the directive save",
-        )
-        .within(0.001, 1e5),
-        Parameter::integer(
-            "rate",
-            "3k",
-            "SETs per second of the built-in load, and before a power failure",
-        )
-        .within(1.0, 1e6),
+        PERIOD,
+        WRITE_RATE,
         replay::SAMPLE,
-        KEYS.with_default("100k"),
-        BYTES_OR_RANGE.with_default("100"),
-        CLIENTS,
-        PIPELINE,
-        SECONDS.with_default("0.2"),
-        // After 30 s the kernel would have begun to write back, which the emulation ignores.
-        Parameter::text(
-            "uptime",
-            "1",
-            "the power fails within the second after this many seconds",
-        )
-        .within(0.0, 25.0),
-        SYSCALLS,
+        KEYS.only_without(replay::WORKLOAD).with_default("100k"),
+        BYTES_OR_RANGE
+            .only_without(replay::WORKLOAD)
+            .with_default("100"),
+        CLIENTS.only_without(replay::WORKLOAD),
+        PIPELINE.only_without(replay::WORKLOAD),
+        SECONDS.only_without(replay::WORKLOAD).with_default("0.2"),
+        UPTIME,
+        SYSCALLS.only_without(replay::WORKLOAD),
         CORES,
     ],
-    has_servers: true,
     rounds: 6,
     measure: round,
+    servers: "server=dovetail persistence=all",
+    directives: &[
+        ("appendonly", Only::Never),
+        ("aof-use-rdb-preamble", Only::Never),
+        ("auto-aof-rewrite-percentage", Only::Never),
+        ("appendfsync", Only::Never),
+        ("save", Only::Never),
+    ],
+    need_of_servers: |servers, param| {
+        let has_dovetail = servers
+            .iter()
+            .any(|server| matches!(server.kind, Kind::Dovetail(_)));
+        (param == UPTIME.name && !has_dovetail)
+            .then_some("server=dovetail, because only its power failures are emulated")
+    },
+    completes_saves: true,
+    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    expected_seconds: Some(expected_seconds),
+    ..Benchmark::DEFAULT
 };
+
+const PERIOD: Parameter<f64> = Parameter::new(
+    "period",
+    "60",
+    "seconds from one snapshot to the next, as in the directive save",
+)
+.within(0.001, 1e5);
+const WRITE_RATE: Parameter<u32> = Parameter::new(
+    "rate",
+    "3k",
+    "SETs per second of the built-in load, and before a power failure",
+)
+.within(1.0, 1e6);
+/// After 30 s the kernel would have begun to write back, which the emulation ignores.
+const UPTIME: Parameter<Duration> = Parameter::new(
+    "uptime",
+    "1",
+    "the power fails within the second after this many seconds",
+)
+.within(0.0, 25.0);
 
 fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
@@ -123,4 +150,17 @@ fn begin_period(trial: Trial<'_>, server: &Server) -> Result<()> {
         save(&mut client, command)?;
     }
     Ok(())
+}
+
+/// The constants are for starting, filling and restarting the servers. An extra round shows the course over time.
+fn expected_seconds(run: Outline<'_>) -> f64 {
+    let sample = replay::SAMPLE.first_in(run.params).as_secs_f64();
+    let Some(SetupTimes { start, save }) = replay::setup_times(run) else {
+        return run.trials() * (sample + SECONDS.first_in(run.params).as_secs_f64() + 1.2);
+    };
+    let replayed = run
+        .systems
+        .iter()
+        .filter(|system| suits_recording(system, run.params));
+    replayed.count() as f64 * (run.rounds + 1.0) * (start + save + sample + 0.5)
 }

@@ -9,29 +9,38 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{REWRITE, begin_period, is_persistent, save_command};
-use crate::benchmarks::common::{self, fill_strings, megabytes};
+use super::{PERIOD, REWRITE, WRITE_RATE, begin_period, is_persistent, save_command};
+use crate::benchmarks::common::{self, KEYS, SECONDS, SYSCALLS, fill_strings, megabytes};
 use crate::benchmarks::initial_keys;
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE};
 use crate::load::{Arrivals, Generator, Limit, OpenOutcome, Schedule, Worker};
 use crate::measure::{COUNTER, Latencies};
 use crate::parameters::rounded_down;
-use crate::record::{ReplyLog, Row};
+use crate::record::{Metric, ReplyLog, Row, Unit};
 use crate::round::Trial;
 use crate::server::{Server, save};
 
-pub(crate) const P50: &str = "p50 write latency, us";
-pub(crate) const P99: &str = "p99 write latency, us";
-pub(crate) const READ_P99: &str = "p99 read latency, us";
-pub(crate) const CPU: &str = "CPU time per period, s";
-pub(crate) const WRITTEN: &str = "written per period, MB";
-pub(crate) const RESTART: &str = "time to restart, ms";
-pub(crate) const SAVE_MB: &str = "save MB";
-pub(super) const SAVE_TIME: &str = "save duration s";
-pub(crate) const REWRITE_INTERVAL: &str = "minutes between rewrites";
+pub(crate) const P50: Metric =
+    Metric::lower_is_better("p50 write latency", Unit::Micros).logarithmic();
+pub(crate) const P99: Metric =
+    Metric::lower_is_better("p99 write latency", Unit::Micros).logarithmic();
+pub(crate) const READ_P99: Metric =
+    Metric::lower_is_better("p99 read latency", Unit::Micros).logarithmic();
+pub(crate) const CPU: Metric = Metric::lower_is_better("CPU time per period", Unit::Seconds);
+pub(crate) const WRITTEN: Metric = Metric::lower_is_better("written per period", Unit::Megabytes);
+pub(crate) const RESTART: Metric = Metric::lower_is_better("time to restart", Unit::Millis);
+pub(crate) const SAVE_MB: Metric = Metric::detail("save", Unit::Megabytes);
+pub(super) const SAVE_TIME: Metric = Metric::detail("save duration", Unit::Seconds);
+pub(crate) const REWRITE_INTERVAL: Metric =
+    Metric::detail("minutes between rewrites", Unit::Number);
 /// These two are measured in the closed loop.
-pub(crate) const SET_THROUGHPUT: &str = "throughput, k SETs/s";
-pub(crate) const SET_CPU: &str = "server CPU time per SET, us";
+pub(crate) const SET_THROUGHPUT: Metric =
+    Metric::higher_is_better("throughput", Unit::KiloOpsPerSecond).labeled("throughput, k SETs/s");
+pub(crate) const SET_CPU: Metric = Metric::lower_is_better("server CPU time per SET", Unit::Micros);
+const BEHIND: Metric = Metric::total("rounds behind the rate", Unit::Number);
+const FSYNCS: Metric = Metric::detail("fsyncs/s", Unit::PerSecond);
+const PER_FSYNC: Metric = Metric::detail("ops/fsync", Unit::Number);
+const SAVE_CPU: Metric = Metric::detail("save CPU", Unit::Seconds);
 
 /// The note of a row whose saves are of an unknown amount of data.
 pub(crate) const NO_DATASET: &str = "the recording lacks the keys that a save would write";
@@ -122,10 +131,8 @@ pub(super) fn measure(
     if is_persistent(&trial.system.settings) {
         let testbed = trial.testbed;
         let restarted = testbed.start_in(trial.system, server.crash(), testbed.pinning.server)?;
-        row.lower_is_better(RESTART, 1e3 * restarted.ready_after.as_secs_f64());
-        restarted
-            .client()?
-            .ensure_keys(trial.scenario.u32_of("keys"))?;
+        row.put(RESTART, 1e3 * restarted.ready_after.as_secs_f64());
+        restarted.client()?.ensure_keys(trial.get(KEYS))?;
     }
     Ok(())
 }
@@ -133,7 +140,7 @@ pub(super) fn measure(
 /// Measures the built-in load, and leaves the AOF halfway to its next rewrite, where the average crash finds it.
 fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let keys = scenario.u32_of("keys");
+    let keys = scenario.get(KEYS);
     let mut client = fill_strings(trial, server, keys)?;
     let mut generator = common::set_generator(trial, server.addr)?;
     generator.yields = true;
@@ -149,12 +156,12 @@ fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> 
 
     let (run, sample) = Cost::of_sample(server, || run_at_rate(trial, &mut generator))?;
     let outcome = &run.outcome;
-    row.total("rounds behind the rate", run.is_saturated().then_some(1.0));
+    row.put(BEHIND, run.is_saturated().then_some(1.0));
     common::put_replies(row, &outcome.counts);
     put_writes(row, &outcome.latencies);
 
     let each = sample.times(1.0 / outcome.requests as f64);
-    let per_period = scenario.number_of("rate") * scenario.number_of("period");
+    let per_period = f64::from(scenario.get(WRITE_RATE)) * scenario.get(PERIOD);
     put_period(trial, row, save, each.times(per_period));
 
     if let Some(growth) = save.growth.filter(|_| each.logged > 0.0) {
@@ -174,25 +181,25 @@ fn measure_closed_loop(
     generator: &mut Generator,
     row: &mut Row,
 ) -> Result<()> {
-    let length = trial.scenario.duration_of("seconds");
+    let length = trial.get(SECONDS);
     let warm_up = length / 10;
     generator.run_until(Limit::Time(warm_up))?;
 
     let mut run = || generator.run_until(Limit::Time(length));
     let (outcome, usage) = server.process.usage_during(&mut run)?;
-    row.higher_is_better(SET_THROUGHPUT, outcome.per_second() / 1e3);
+    row.put(SET_THROUGHPUT, outcome.per_second() / 1e3);
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
-    row.lower_is_better(SET_CPU, cpu_us);
+    row.put(SET_CPU, cpu_us);
 
     if trial.is_first
-        && trial.scenario.text_of("syscalls") == "yes"
+        && trial.get(SYSCALLS)
         && let Some(counter) = *COUNTER
     {
         let scratch = trial.testbed.scratch()?;
         let (outcome, syncs) =
             counter.calls_during(server.process, &["fsync", "fdatasync"], scratch.path(), run)?;
-        row.detail("fsyncs/s", syncs as f64 / outcome.elapsed.as_secs_f64());
-        row.detail("ops/fsync", outcome.requests as f64 / syncs as f64);
+        row.put(FSYNCS, syncs as f64 / outcome.elapsed.as_secs_f64());
+        row.put(PER_FSYNC, outcome.requests as f64 / syncs as f64);
     }
     Ok(())
 }
@@ -200,9 +207,9 @@ fn measure_closed_loop(
 /// Sends SETs in an open loop. The outcome has at least one.
 fn run_at_rate(trial: Trial<'_>, generator: &mut Generator) -> Result<OpenOutcome> {
     let schedule = Schedule {
-        rate: trial.scenario.number_of("rate"),
+        rate: f64::from(trial.get(WRITE_RATE)),
         arrivals: Arrivals::Uniform,
-        length: trial.scenario.duration_of(SAMPLE.name),
+        length: trial.get(SAMPLE),
         seed: trial.seed,
     };
     loop {
@@ -242,13 +249,13 @@ fn measure_replay(
     );
     put_writes(row, &replayed.writes);
     if replayed.reads.count() > 0 {
-        row.lower_is_better(READ_P99, replayed.reads.percentiles().p99);
+        row.put(READ_P99, replayed.reads.percentiles().p99);
     }
 
     let keys = server.client()?.keys_in_all_databases()?;
     let save = measure_save(trial, server, MissingData::of(recording, keys, row), row)?;
 
-    let period = trial.scenario.number_of("period");
+    let period = trial.get(PERIOD);
     let by_requests = period * recording.requests_per_second() / replayed.outcome.requests as f64;
     let by_writes = period * recording.writes_per_second() / replayed.writes.count() as f64;
     let requests = Cost {
@@ -338,7 +345,7 @@ fn show_save(
         REWRITE => ["a rewrite begins", "it ends"],
         _ => ["a snapshot begins", "it ends"],
     };
-    let pause = trial.scenario.duration_of(SAMPLE.name) / 3;
+    let pause = trial.get(SAMPLE) / 3;
     let has_files = is_persistent(&trial.system.settings);
 
     let begin = Instant::now();
@@ -374,9 +381,9 @@ fn measure_save(
     if cost.written_mb > 0.0 {
         cost.written_mb += megabytes(large_bytes);
     }
-    row.detail(SAVE_TIME, factor * begin.elapsed().as_secs_f64());
-    row.detail("save CPU s", cost.cpu_s);
-    row.detail(SAVE_MB, cost.written_mb);
+    row.put(SAVE_TIME, factor * begin.elapsed().as_secs_f64());
+    row.put(SAVE_CPU, cost.cpu_s);
+    row.put(SAVE_MB, cost.written_mb);
 
     let mut client = server.client()?;
     let info = client.info("persistence")?;
@@ -411,8 +418,8 @@ fn settle_files(server: &Server) -> Result<()> {
 
 fn put_writes(row: &mut Row, latencies: &Latencies) {
     let latencies = latencies.percentiles();
-    row.lower_is_better(P50, latencies.p50);
-    row.lower_is_better(P99, latencies.p99);
+    row.put(P50, latencies.p50);
+    row.put(P99, latencies.p99);
 }
 
 /// Adds the cost of a period: that of its `requests`, and of the saves that they cause.
@@ -424,13 +431,10 @@ fn put_period(trial: Trial<'_>, row: &mut Row, save: Save, requests: Cost) {
 
     let saves = save.growth.map_or(1.0, |growth| requests.logged / growth);
     if save.growth.is_some() {
-        row.detail(
-            REWRITE_INTERVAL,
-            trial.scenario.number_of("period") / 60.0 / saves,
-        );
+        row.put(REWRITE_INTERVAL, trial.get(PERIOD) / 60.0 / saves);
     }
 
     let saves = save.cost.times(saves);
-    row.lower_is_better(CPU, requests.cpu_s + saves.cpu_s);
-    row.lower_is_better(WRITTEN, requests.written_mb + saves.written_mb);
+    row.put(CPU, requests.cpu_s + saves.cpu_s);
+    row.put(WRITTEN, requests.written_mb + saves.written_mb);
 }

@@ -14,18 +14,26 @@ use dovetail_testkit::process::TempDir;
 
 use super::period::SAVE_TIME;
 use super::sync_journal::{self, FileStates};
-use super::{begin_period, is_persistent};
+use super::{PERIOD, UPTIME, WRITE_RATE, begin_period, is_persistent};
 use crate::benchmarks::common::megabytes;
 use crate::load::{Client, ReplyCounts, Request, SET, ValueSizes, Worker, key_name};
 use crate::plugins;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::System;
 
-pub(crate) const LOST: &str = "acknowledged writes lost in an emulated power failure";
-pub(crate) const LOST_MS: &str = "age of the oldest lost write in an emulated power failure, ms";
-pub(crate) const KEPT: &str = "max kept";
-const UNSYNCED: &str = "unsynced MB";
+pub(crate) const LOST: Metric = Metric::lower_is_better(
+    "acknowledged writes lost in an emulated power failure",
+    Unit::Number,
+);
+pub(crate) const LOST_MS: Metric = Metric::lower_is_better(
+    "age of the oldest lost write in an emulated power failure",
+    Unit::Millis,
+);
+pub(crate) const KEPT: Metric = Metric::highest("max kept", Unit::Number);
+const UNSYNCED: Metric = Metric::detail("unsynced", Unit::Megabytes);
+const MAX_LOST: Metric = Metric::highest("max lost", Unit::Number);
+const ACKNOWLEDGED: Metric = Metric::detail("acknowledged", Unit::Number);
 /// The note of a row whose loss is unknown.
 pub(crate) const UNSEEN_WRITES: &str = "writes files without the trait Disk, so the emulated power failure cannot tell what it would lose";
 /// The note of a row whose disk [syncs by itself](DiskEntry::with_own_syncs).
@@ -61,7 +69,7 @@ pub(crate) enum Loss {
 impl Loss {
     /// Judges all rounds of a row. `None` if it has had no power failure, or one that has missed some of its files.
     pub(crate) fn of(row: &Row) -> Option<Self> {
-        let worst = |label| row.metric(label)?.values.iter().copied().reduce(f64::max);
+        let worst = |metric| row.series(metric)?.values.iter().copied().reduce(f64::max);
         if !is_persistent(&row.settings) || row.has_note(UNSYNCED_SAVE) {
             return Some(Self::Everything);
         }
@@ -81,10 +89,8 @@ impl Loss {
         }
 
         // A save protects nothing until it has ended, and the next one cannot begin earlier.
-        let save = row.value_of(SAVE_TIME).unwrap_or_default();
-        Some(Self::SinceSave(
-            row.scenario.number_of("period").max(save) + save,
-        ))
+        let save = row.get(SAVE_TIME).unwrap_or_default();
+        Some(Self::SinceSave(row.scenario.get(PERIOD).max(save) + save))
     }
 
     /// The age of the oldest lost write. `None` if it has no limit.
@@ -126,9 +132,9 @@ impl PowerFailure {
         begin_period(trial, &server)?;
         let saved = FileStates::of(server.directory())?;
         let request = Request::parse(SET, ValueSizes::of(scenario))?;
-        let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
+        let writer = write_at_rate(server.addr, request, scenario.get(WRITE_RATE))?;
 
-        let uptime = scenario.duration_of("uptime") + part_of_second(trial.seed);
+        let uptime = scenario.get(UPTIME) + part_of_second(trial.seed);
         let killer = Worker::start(move |_| {
             let mut server = server;
             // A server that has died earlier would show too little loss.
@@ -180,12 +186,12 @@ impl PowerFailure {
         let oldest = acknowledged.get(kept);
         let age = oldest.map_or(Duration::ZERO, |&at| failure.saturating_duration_since(at));
         let lost = (acknowledged.len() - kept) as f64;
-        row.lower_is_better(LOST_MS, 1e3 * age.as_secs_f64());
-        row.lower_is_better(LOST, lost);
-        row.highest("max lost", lost);
-        row.detail("acknowledged", acknowledged.len() as f64);
-        row.highest(KEPT, kept as f64);
-        row.detail(UNSYNCED, megabytes(damage.discarded_bytes));
+        row.put(LOST_MS, 1e3 * age.as_secs_f64());
+        row.put(LOST, lost);
+        row.put(MAX_LOST, lost);
+        row.put(ACKNOWLEDGED, acknowledged.len() as f64);
+        row.put(KEPT, kept as f64);
+        row.put(UNSYNCED, megabytes(damage.discarded_bytes));
         Ok(())
     }
 }
@@ -273,13 +279,13 @@ mod tests {
             ("period=60", 7.0, 0.1, 1.0, Loss::SinceSync(0.75)),
         ] {
             let mut row = row(scenario, "backend", LOST_MS, &[250.0, 750.0, 500.0]);
-            for (label, value) in [
+            for (metric, value) in [
                 (LOST, 9.0),
                 (KEPT, kept),
                 (UNSYNCED, unsynced),
                 (SAVE_TIME, save),
             ] {
-                row.detail(label, value);
+                row.put(metric, value);
             }
             assert_eq!(Loss::of(&row), Some(expected));
         }

@@ -9,8 +9,8 @@ use dovetail_testkit::value::write_request;
 
 use crate::benchmarks::common::{BYTES, CORES, KEYS, megabytes};
 use crate::load::{Client, key_name, value};
-use crate::parameters::{Parameter, Role, Scenario};
-use crate::record::Row;
+use crate::parameters::{Only, Parameter, Role, Scenario, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::variants::aof_options;
 use crate::server::{Server, await_idle, save};
@@ -22,28 +22,41 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         (aof), or from an AOF that is rewritten with an RDB preamble (hybrid): before its first rewrite, and right \
         after it. A snapshot is the same in both cases. All rows have the same data, and every key is checked. The \
         files are in the page cache.",
-    params: &[
-        Parameter::text("persistence", "all", "the files to recover from")
-            .one_of(|| vec!["rdb", "aof", "hybrid"])
-            .with_role(Role::List),
-        Parameter::text("restart", "all", "when the server restarts")
-            .one_of(|| vec!["before-rewrite", "after-rewrite"]),
+    params: parameters![
+        PERSISTENCE,
+        RESTART,
         KEYS,
-        Parameter::integer("writes", "5", "SETs of each key")
-            .within(1.0, 1e3)
-            .with_role(Role::Data),
+        WRITES,
         // A value begins with the numbers of its key and its write.
         BYTES.within(16.0, 5e8),
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: round,
+    directives: &[
+        ("appendonly", Only::Never),
+        ("aof-use-rdb-preamble", Only::Never),
+        ("auto-aof-rewrite-percentage", Only::Never),
+        ("appendfsync", Only::Never),
+    ],
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const TIME: &str = "recovery time, s";
-pub(crate) const CPU: &str = "server CPU time of the recovery, s";
-pub(crate) const SIZE: &str = "size of the files, MB";
+const PERSISTENCE: Parameter<&str> =
+    Parameter::list("persistence", "all", "the files to recover from")
+        .one_of(|| vec!["rdb", "aof", "hybrid"]);
+pub(crate) const RESTART: Parameter<&str> =
+    Parameter::new("restart", "all", "when the server restarts")
+        .one_of(|| vec!["before-rewrite", "after-rewrite"]);
+const WRITES: Parameter<u32> = Parameter::new("writes", "5", "SETs of each key")
+    .within(1.0, 1e3)
+    .with_role(Role::Data);
+
+pub(crate) const TIME: Metric = Metric::lower_is_better("recovery time", Unit::Seconds);
+pub(crate) const CPU: Metric =
+    Metric::lower_is_better("server CPU time of the recovery", Unit::Seconds);
+pub(crate) const SIZE: Metric = Metric::lower_is_better("size of the files", Unit::Megabytes);
+const EMPTY_START: Metric = Metric::detail("start without data", Unit::Seconds);
 
 /// The number of keys that one MGET checks.
 const CHECKED_TOGETHER: usize = 200;
@@ -59,7 +72,7 @@ struct Filled {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    round.split_systems_by("persistence")?;
+    round.split_systems_by(PERSISTENCE.name)?;
     let mut prepare = |trial: Trial<'_>, earlier: Option<Filled>| {
         let usable = earlier.filter(|filled| !filled.is_rewritten);
         usable.map_or_else(|| fill(trial), Ok)
@@ -73,8 +86,8 @@ fn fill(trial: Trial<'_>) -> Result<Filled> {
     let server = start_with(trial, &trial.system.variant)?;
     let mut client = server.client()?;
     let mut values = Values::of(scenario);
-    for write in 1..=scenario.u32_of("writes") {
-        client.send_each(scenario.u32_of("keys"), |key, out| {
+    for write in 1..=scenario.get(WRITES) {
+        client.send_each(scenario.get(KEYS), |key, out| {
             write_request(
                 &[b"SET", key_name(key).as_bytes(), values.get(key, write)],
                 out,
@@ -111,7 +124,7 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let server = filled.server.take().context("the server has stopped")?;
     if mode == "rdb" {
         save(&mut server.client()?, "BGSAVE")?;
-    } else if trial.scenario.text_of("restart") == "after-rewrite" {
+    } else if trial.get(RESTART) == "after-rewrite" {
         save(&mut server.client()?, "BGREWRITEAOF")?;
         filled.is_rewritten = true;
     }
@@ -120,10 +133,10 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let system = trial.system.with_options(aof_options(mode));
     let server = testbed.start_in(&system, directory, testbed.pinning.server)?;
 
-    row.lower_is_better(TIME, server.ready_after.as_secs_f64());
-    row.lower_is_better(CPU, server.process.usage()?.cpu);
-    row.lower_is_better(SIZE, megabytes(server.data_bytes()));
-    row.detail("start without data s", filled.empty_start_s);
+    row.put(TIME, server.ready_after.as_secs_f64());
+    row.put(CPU, server.process.usage()?.cpu);
+    row.put(SIZE, megabytes(server.data_bytes()));
+    row.put(EMPTY_START, filled.empty_start_s);
     check(&mut server.client()?, trial.scenario).context("the data after the restart are wrong")?;
     filled.server = Some(server);
     Ok(())
@@ -131,8 +144,8 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
 
 /// Checks that the server has exactly the written keys, each with the value of its last write.
 fn check(client: &mut Client, scenario: &Scenario) -> Result<()> {
-    let keys = scenario.u32_of("keys");
-    let last = scenario.u32_of("writes");
+    let keys = scenario.get(KEYS);
+    let last = scenario.get(WRITES);
     let mut values = Values::of(scenario);
     client.ensure_keys(keys)?;
 
@@ -158,7 +171,7 @@ struct Values(Vec<u8>);
 
 impl Values {
     fn of(scenario: &Scenario) -> Self {
-        Self(value(scenario.usize_of("bytes")).into_bytes())
+        Self(value(scenario.get(BYTES)).into_bytes())
     }
 
     fn get(&mut self, key: u32, write: u32) -> &[u8] {

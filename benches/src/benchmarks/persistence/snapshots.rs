@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{REWRITE, save_command, turn_off_save_rules};
+use super::{REWRITE, WRITE_RATE, save_command, turn_off_save_rules};
 use crate::benchmarks::common::{BYTES_OR_RANGE, CORES, KEYS, RATE, fill_strings, megabytes, sets};
 use crate::load::{
     Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, ValueSizes, Worker,
 };
 use crate::measure::{Percentiles, Process, Usage};
-use crate::parameters::{Parameter, Scenario};
-use crate::record::Row;
+use crate::parameters::{Only, Parameter, Scenario, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Server, save};
 
@@ -26,31 +26,50 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Clients write to random keys during a whole cycle: a quiet period, and then BGSAVE, or BGREWRITEAOF if the \
         server has an AOF. The latency is that of a client that sends a GET every 0.5 ms. CPU times include all threads \
         and child processes; that of a snapshot is what it adds to the quiet period's.",
-    params: &[
-        Parameter::integer("size", "", "dataset size in bytes, keys included")
-            .within(1.0, 1e13)
-            .instead_of("keys"),
+    params: parameters![
+        SIZE,
         KEYS,
         BYTES_OR_RANGE.with_default("100"),
         RATE.within(0.0, 1e9),
-        Parameter::text(
-            "seconds",
-            "1",
-            "duration of the warm-up, and of the quiet period before a snapshot",
-        )
-        .within(0.001, 1e3),
+        SECONDS,
         CORES.with_default("free"),
     ],
-    has_servers: true,
     rounds: 5,
     measure: round,
+    directives: &[("save", Only::Never)],
+    completes_saves: true,
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const EXTRA_MB: &str = "peak memory overhead, MB";
-pub(crate) const EXTRA_PERCENT: &str = "peak memory overhead, % of RSS";
-pub(crate) const FORK_TIME: &str = "fork time (latest_fork_usec), us";
-pub(crate) const WRITTEN: &str = "SETs during the snapshot";
-pub(crate) const DURATION: &str = "snapshot duration, s";
+const SIZE: Parameter<Option<u64>> =
+    Parameter::new("size", "", "dataset size in bytes, keys included")
+        .within(1.0, 1e13)
+        .instead_of(KEYS);
+const SECONDS: Parameter<Duration> = Parameter::new(
+    "seconds",
+    "1",
+    "duration of the warm-up, and of the quiet period before a snapshot",
+)
+.within(0.001, 1e3);
+
+pub(crate) const EXTRA_MB: Metric =
+    Metric::lower_is_better("peak memory overhead", Unit::Megabytes);
+pub(crate) const EXTRA_PERCENT: Metric =
+    Metric::lower_is_better("peak memory overhead", Unit::Percent)
+        .labeled("peak memory overhead, % of RSS");
+pub(crate) const FORK_TIME: Metric =
+    Metric::lower_is_better("fork time (latest_fork_usec)", Unit::Micros);
+pub(crate) const WRITTEN: Metric = Metric::detail("SETs during the snapshot", Unit::Number);
+pub(crate) const DURATION: Metric =
+    Metric::detail("snapshot duration", Unit::Seconds).labeled("snapshot duration, s");
+const MAX_LATENCY: Metric =
+    Metric::lower_is_better("max GET latency during a snapshot", Unit::Millis);
+const CPU: Metric = Metric::lower_is_better("CPU time of a snapshot", Unit::Seconds);
+const CHILD_CPU: Metric = Metric::detail("child CPU", Unit::Seconds);
+const P999: Metric = Metric::detail("p99.9", Unit::Millis);
+const BASELINE_MAX: Metric = Metric::detail("baseline max", Unit::Millis);
+const BASELINE_RSS: Metric = Metric::detail("baseline RSS", Unit::Megabytes);
+const FILE_SIZE: Metric = Metric::detail("file", Unit::Megabytes);
 
 /// The field of INFO that counts writes. A snapshot resets it, and a rewrite does not.
 const CHANGES: &str = "rdb_changes_since_last_save";
@@ -81,11 +100,10 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn keys_of(scenario: &Scenario) -> Result<u32> {
-    let keys = match scenario.given("size") {
-        None => scenario.u32_of("keys"),
-        Some(_) => {
-            let keys =
-                scenario.number_of("size") / (KEY_BYTES + ValueSizes::of(scenario).mean()) as f64;
+    let keys = match scenario.get(SIZE) {
+        None => scenario.get(KEYS),
+        Some(size) => {
+            let keys = size as f64 / (KEY_BYTES + ValueSizes::of(scenario).mean()) as f64;
             let keys = keys.floor().to_string().parse();
             keys.context("the size has too many keys: use larger values")?
         }
@@ -113,9 +131,9 @@ impl<'a> Load<'a> {
         let mut client = fill_strings(trial, server, keys)?;
         let save_command = save_command(&mut client)?;
 
-        let rate = trial.scenario.u32_of("rate");
+        let rate = trial.get(WRITE_RATE);
         let writer = OpenLoop::of_one_writer(rate).send_to(server.addr, sets(trial, keys, 1)?)?;
-        thread::sleep(trial.scenario.duration_of("seconds"));
+        thread::sleep(trial.get(SECONDS));
         Ok(Self {
             trial,
             server,
@@ -139,7 +157,7 @@ impl<'a> Load<'a> {
         let client = &mut self.client;
 
         let (changes_at_save, quiet) = observe(trial, server, keys, || {
-            thread::sleep(trial.scenario.duration_of("seconds"));
+            thread::sleep(trial.get(SECONDS));
             client.info("persistence")?.integer(CHANGES)
         })?;
 
@@ -153,16 +171,16 @@ impl<'a> Load<'a> {
             REWRITE => info.integer(CHANGES)?.saturating_sub(changes_at_save),
             _ => info.integer(CHANGES)?,
         };
-        let offered = trial.scenario.number_of("rate") * saving.wall_s;
-        row.detail(WRITTEN, sets_while_saving as f64);
+        let offered = f64::from(trial.get(WRITE_RATE)) * saving.wall_s;
+        row.put(WRITTEN, sets_while_saving as f64);
         if (sets_while_saving as f64) < (LEAST_OF_RATE * offered).floor() {
             row.invalidate(
                 "the server executed less than half of the offered SETs during the snapshot",
             );
         }
 
-        row.lower_is_better(EXTRA_MB, extra / 1e6);
-        row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / self.base_bytes as f64);
+        row.put(EXTRA_MB, extra / 1e6);
+        row.put(EXTRA_PERCENT, 100.0 * extra / self.base_bytes as f64);
         self.put_save(row, &quiet, &saving, &info)
     }
 
@@ -174,31 +192,28 @@ impl<'a> Load<'a> {
         saving: &Observed,
         info: &Fields,
     ) -> Result<()> {
-        row.lower_is_better(
-            "max GET latency during a snapshot, ms",
-            saving.latency_us.max / 1e3,
-        );
+        row.put(MAX_LATENCY, saving.latency_us.max / 1e3);
         // A server that has not forked reports 0.
         let fork_us = self.client.info("stats")?.integer("latest_fork_usec").ok();
-        row.lower_is_better(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
+        row.put(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
 
         let baseline_cpu = saving.wall_s * quiet.usage.cpu / quiet.wall_s;
         let cpu = (saving.usage.cpu - baseline_cpu).max(saving.usage.children);
         let cpu = (quiet.wall_s >= CPU_BASELINE_S).then_some(cpu);
-        row.lower_is_better("CPU time of a snapshot, s", cpu);
-        row.detail("child CPU s", saving.usage.children);
-        row.detail(DURATION, saving.wall_s);
+        row.put(CPU, cpu);
+        row.put(CHILD_CPU, saving.usage.children);
+        row.put(DURATION, saving.wall_s);
 
-        row.detail("p99.9 ms", saving.latency_us.p999 / 1e3);
-        row.detail("baseline max ms", quiet.latency_us.max / 1e3);
-        row.detail("baseline RSS MB", megabytes(self.base_bytes));
-        row.detail("file MB", megabytes(self.server.data_bytes()));
+        row.put(P999, saving.latency_us.p999 / 1e3);
+        row.put(BASELINE_MAX, quiet.latency_us.max / 1e3);
+        row.put(BASELINE_RSS, megabytes(self.base_bytes));
+        row.put(FILE_SIZE, megabytes(self.server.data_bytes()));
         let copied = match self.save_command {
             REWRITE => "aof_last_cow_size",
             _ => "rdb_last_cow_size",
         };
-        row.detail(
-            &format!("{copied} MB"),
+        row.put(
+            Metric::detail(copied, Unit::Megabytes),
             info.integer(copied).ok().map(megabytes),
         );
         Ok(())

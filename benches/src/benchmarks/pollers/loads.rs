@@ -10,13 +10,14 @@ use anyhow::{Result, ensure};
 use dovetail_backends::sys::socket::set_abort_on_close;
 use dovetail_testkit::value::request;
 
-use super::P99;
+use super::{LOAD, P99};
 use crate::benchmarks::requests::{CPU, idle_connections};
 use crate::load::{
     CHANNEL, CONNECT_TIMEOUT, Client, Distribution, Generator, KeyStream, Limit, MixOrder, Outcome,
     ReplyCounts, Request, Requests, SET, Worker,
 };
 use crate::parameters::Scenario;
+use crate::record::Metric;
 use crate::record::over_time::OverTime;
 
 const GET: &str = "GET key:__key__";
@@ -37,7 +38,7 @@ pub(crate) struct Load {
     /// How many connections are open at a time.
     pub(crate) connections: u32,
     /// The metric that decides which poller is best.
-    pub(crate) judged_by: &'static str,
+    pub(crate) judged_by: Metric,
     shape: Shape,
 }
 
@@ -74,9 +75,7 @@ pub(crate) const LOADS: &[Load] = &[
 
 impl Load {
     pub(crate) fn of(scenario: &Scenario) -> Option<&'static Self> {
-        LOADS
-            .iter()
-            .find(|load| load.name == scenario.text_of("load"))
+        LOADS.iter().find(|load| load.name == scenario.get(LOAD))
     }
 
     /// The null responder keeps no subscriptions.

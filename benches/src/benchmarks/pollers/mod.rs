@@ -4,6 +4,7 @@
 //! so much that it found more requests at each wakeup.
 
 mod loads;
+mod screen;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,9 +19,9 @@ use super::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use super::requests::CPU;
 use crate::load::Outcome;
 use crate::null::THREADS;
-use crate::parameters::Parameter;
-use crate::record::Row;
-use crate::round::{Benchmark, Round, Trial};
+use crate::parameters::{Parameter, parameters};
+use crate::record::{Metric, Row, Unit};
+use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::{Kind, Server, System};
 
 pub(crate) const NAME: &str = "pollers";
@@ -30,28 +31,39 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Which poller for which load",
     text: "Each load runs in a closed loop over TCP, on new servers that take short turns. The reference is a null responder with a thread \
         per connection.",
-    params: &[
-        Parameter::text("load", "all", "what the clients do")
-            .one_of(|| LOADS.iter().map(|load| load.name).collect()),
-        WORKLOAD.instead_of("load"),
-        SECONDS.with_default("0.12"),
-        SAMPLE,
+    params: parameters![
+        LOAD,
+        WORKLOAD.instead_of(LOAD),
+        SECONDS.only_without(WORKLOAD).with_default("0.12"),
+        SAMPLE.only_beside(WORKLOAD),
         CORES,
     ],
-    has_servers: true,
     rounds: 12,
     measure: round,
+    servers: "server=dovetail poller=all",
+    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    expected_seconds: Some(expected_seconds),
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const P50: &str = "p50 latency, us";
-pub(crate) const P99: &str = "p99 latency, us";
-pub(crate) const SYSCALLS: &str = "system calls per request";
-pub(crate) const PER_WAKEUP: &str = "requests per wakeup";
-pub(crate) const READ_P50: &str = "p50 latency of reads, us";
-pub(crate) const READ_P99: &str = "p99 latency of reads, us";
-pub(crate) const WRITE_P50: &str = "p50 latency of writes, us";
-pub(crate) const WRITE_P99: &str = "p99 latency of writes, us";
-const CONNECTIONS: &str = "connections";
+const LOAD: Parameter<&str> = Parameter::new("load", "all", "what the clients do")
+    .one_of(|| LOADS.iter().map(|load| load.name).collect());
+
+pub(crate) const P50: Metric =
+    Metric::detail("p50 latency", Unit::Micros).labeled("p50 latency, us");
+pub(crate) const P99: Metric = Metric::lower_is_better("p99 latency", Unit::Micros).logarithmic();
+pub(crate) const SYSCALLS: Metric =
+    Metric::lower_is_better("system calls per request", Unit::Number);
+pub(crate) const PER_WAKEUP: Metric = Metric::detail("requests per wakeup", Unit::Number);
+pub(crate) const READ_P50: Metric =
+    Metric::detail("p50 latency of reads", Unit::Micros).labeled("p50 latency of reads, us");
+pub(crate) const READ_P99: Metric =
+    Metric::detail("p99 latency of reads", Unit::Micros).labeled("p99 latency of reads, us");
+pub(crate) const WRITE_P50: Metric =
+    Metric::detail("p50 latency of writes", Unit::Micros).labeled("p50 latency of writes, us");
+pub(crate) const WRITE_P99: Metric =
+    Metric::detail("p99 latency of writes", Unit::Micros).labeled("p99 latency of writes, us");
+const CONNECTIONS: Metric = Metric::detail("connections", Unit::Number);
 
 /// The length of the run whose course the report shows.
 const SHOWN_RUN: Duration = Duration::from_millis(600);
@@ -75,7 +87,7 @@ fn round(round: &mut Round) -> Result<()> {
         let Some((clients, server)) = running else {
             return Ok(());
         };
-        let length = trial.scenario.duration_of("seconds") / TURNS;
+        let length = trial.get(SECONDS) / TURNS;
         let run = || clients.run(length);
         let outcome = server.watched(|server| measure(server, run, |outcome| outcome, row))?;
         common::put_replies(row, &outcome.counts);
@@ -124,11 +136,11 @@ fn replay_in_turns(recording: &Arc<Recording>, round: &mut Round) -> Result<()> 
             (&replayed.writes, WRITE_P50, WRITE_P99),
         ] {
             if latencies.count() > 0 {
-                row.detail(p50, latencies.micros_at(50.0));
-                row.detail(p99, latencies.micros_at(99.0));
+                row.put(p50, latencies.micros_at(50.0));
+                row.put(p99, latencies.micros_at(99.0));
             }
         }
-        row.detail(CONNECTIONS, recording.connections as f64);
+        row.put(CONNECTIONS, recording.connections as f64);
         replay::judge(replay, &replayed, row)
     })?;
 
@@ -175,17 +187,27 @@ fn measure<T>(
     let outcome = outcome_of(&result);
     let requests = outcome.requests as f64;
     let latencies = outcome.latencies.percentiles();
-    row.lower_is_better(CPU, 1e6 * usage.cpu / requests);
+    row.put(CPU, 1e6 * usage.cpu / requests);
     let has_latencies = outcome.latencies.count() > 0;
-    row.lower_is_better(P99, has_latencies.then_some(latencies.p99));
-    row.lower_is_better(
+    row.put(P99, has_latencies.then_some(latencies.p99));
+    row.put(
         SYSCALLS,
         count("poller_syscalls").map(|calls| calls / requests),
     );
-    row.detail(P50, has_latencies.then_some(latencies.p50));
-    row.detail(
+    row.put(P50, has_latencies.then_some(latencies.p50));
+    row.put(
         PER_WAKEUP,
         count("poller_waits").map(|waits| requests / waits),
     );
     Ok(result)
+}
+
+/// The constants are for starting the servers. An extra round shows the course of a recording over time.
+fn expected_seconds(run: Outline<'_>) -> f64 {
+    let Some(setup) = replay::setup_times(run) else {
+        let loads = LOAD.all_in(run.params).len() as f64;
+        return run.trials() * loads * (SECONDS.first_in(run.params).as_secs_f64() + 0.15);
+    };
+    let sample = SAMPLE.first_in(run.params).as_secs_f64();
+    run.systems.len() as f64 * (run.rounds + 1.0) * (setup.start + sample + 0.1)
 }

@@ -27,8 +27,8 @@ use self::workload::{Definition, Workload, send_items};
 use super::common::{self, CLIENTS, CORES, PIPELINE, SECONDS};
 use crate::load::{Client, CountedLoad, wait_until};
 use crate::measure::Process;
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Target;
 
@@ -37,26 +37,29 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Application workloads",
     text: "Job queues, rate limiters, sessions and caches, in a closed loop. An operation is one unit of an application's \
         work, such as a job or a page view, and can consist of several commands. Every reply is checked.",
-    params: &[
-        Parameter::text("workload", "all", "what the application does")
-            .one_of(|| WORKLOADS.iter().map(|workload| workload.name).collect())
-            .with_role(Role::Data),
+    params: parameters![
+        WORKLOAD,
         PIPELINE.with_default("1,16"),
         CLIENTS.with_role(Role::Data),
-        Parameter::integer(
-            "items",
-            "",
-            "size of the dataset, such as the number of sessions; the default depends on the workload",
-        )
-        .within(100.0, 1e9)
-        .with_role(Role::Data),
+        ITEMS,
         SECONDS.with_default("0.25"),
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: |round| round.measure_reusing(Application::start, measure),
+    ..Benchmark::DEFAULT
 };
+
+const WORKLOAD: Parameter<&str> = Parameter::new("workload", "all", "what the application does")
+    .one_of(|| WORKLOADS.iter().map(|workload| workload.name).collect())
+    .with_role(Role::Data);
+const ITEMS: Parameter<Option<u32>> = Parameter::new(
+    "items",
+    "",
+    "size of the dataset, such as the number of sessions; the default depends on the workload",
+)
+.within(100.0, 1e9)
+.with_role(Role::Data);
 
 const WORKLOADS: &[Definition] = &[
     bullmq::BULLMQ,
@@ -78,8 +81,15 @@ const WORKLOADS: &[Definition] = &[
     caches::FSYNC_ALWAYS,
 ];
 
-pub(crate) const CPU: &str = "server CPU time per operation, us";
-pub(crate) const MEMORY: &str = "resident memory per item, bytes";
+pub(crate) const CPU: Metric =
+    Metric::lower_is_better("server CPU time per operation", Unit::Micros);
+pub(crate) const MEMORY: Metric = Metric::lower_is_better("resident memory per item", Unit::Bytes);
+const THROUGHPUT: Metric = Metric::detail("throughput", Unit::KiloOpsPerSecond).labeled("k ops/s");
+const COMMANDS: Metric = Metric::detail("commands/op", Unit::Number);
+const REPLY_BYTES: Metric =
+    Metric::detail("replies per operation", Unit::Bytes).labeled("reply B/op");
+const USED_MEMORY: Metric =
+    Metric::detail("used_memory per item", Unit::Bytes).labeled("used_memory B/item");
 
 /// In a burst, each connection sends this many turns, or one pipeline if that is more.
 const TURNS_PER_BURST: usize = 16;
@@ -129,13 +139,10 @@ impl Application {
     /// Starts a server, fills it, and connects the clients.
     fn start(trial: Trial<'_>) -> Result<Self> {
         let scenario = trial.scenario;
-        let name = scenario.text_of("workload");
+        let name = scenario.get(WORKLOAD);
         let definition = WORKLOADS.iter().find(|workload| workload.name == name);
         let definition = definition.context("the workload is unknown")?;
-        let items = match scenario.given("items") {
-            Some(_) => scenario.u32_of("items"),
-            None => definition.items,
-        };
+        let items = scenario.get(ITEMS).unwrap_or(definition.items);
 
         // A directive that the user compares takes precedence over the workload's.
         let directives = definition.directives.iter().copied();
@@ -146,10 +153,10 @@ impl Application {
         );
 
         let mut workload = (definition.create)();
-        let mut data = Data::new(items, scenario.u32_of("clients"), trial.seed);
+        let mut data = Data::new(items, u32::try_from(scenario.get(CLIENTS))?, trial.seed);
         let item_size = server.watched(|server| fill(server, workload.as_mut(), &mut data))?;
 
-        let connections = CountedLoad::connect(&server, scenario.usize_of("clients"))?;
+        let connections = CountedLoad::connect(&server, scenario.get(CLIENTS))?;
         Ok(Self {
             server,
             clients: Clients {
@@ -233,8 +240,8 @@ fn await_idle(server: &Target) -> Result<()> {
 }
 
 fn measure(trial: Trial<'_>, application: &mut Application, row: &mut Row) -> Result<()> {
-    let depth = trial.scenario.usize_of("pipeline");
-    let length = trial.scenario.duration_of("seconds");
+    let depth = trial.get(PIPELINE);
+    let length = trial.get(SECONDS);
     let clients = &mut application.clients;
 
     let (totals, usage) = application.server.watched(|server| {
@@ -245,13 +252,13 @@ fn measure(trial: Trial<'_>, application: &mut Application, row: &mut Row) -> Re
     })?;
 
     let operations = totals.operations;
-    row.lower_is_better(CPU, 1e6 * usage.cpu / operations);
-    row.detail("k ops/s", operations / totals.busy.as_secs_f64() / 1e3);
-    row.detail("commands/op", totals.commands as f64 / operations);
-    row.detail("reply B/op", totals.reply_bytes as f64 / operations);
+    row.put(CPU, 1e6 * usage.cpu / operations);
+    row.put(THROUGHPUT, operations / totals.busy.as_secs_f64() / 1e3);
+    row.put(COMMANDS, totals.commands as f64 / operations);
+    row.put(REPLY_BYTES, totals.reply_bytes as f64 / operations);
     if let Some(size) = application.item_size.take() {
-        row.lower_is_better(MEMORY, size.resident);
-        row.detail("used_memory B/item", size.used);
+        row.put(MEMORY, size.resident);
+        row.put(USED_MEMORY, size.used);
     }
     Ok(())
 }

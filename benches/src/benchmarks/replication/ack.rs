@@ -6,24 +6,25 @@ use anyhow::{Result, ensure};
 use dovetail_seam::replication::{AckPolicyEntry, LINK_HOST};
 use dovetail_server::Backends;
 
-use crate::parameters::{Parameter, Role, owned, values_of};
-use crate::plugins::{self, DURABLE, LEASE, LOG, WAIT};
+use crate::parameters::{Only, Parameter, owned, values_of};
+use crate::plugins::{self, DURABLE, LEASE, LOG, WAIT, WITH_POLICY};
 use crate::round::Round;
 use crate::server::{Kind, System};
 
-pub(crate) const ACK: Parameter = Parameter::text(
+/// The directives that the parameter `ack` decides.
+pub(crate) const MODE: (&str, Only) = ("replication-mode", WITHOUT_QUORUM);
+pub(crate) const COPIES: (&str, Only) = ("replication-copies", WITHOUT_QUORUM);
+const WITHOUT_QUORUM: Only = Only::Unless(ACK.name, &["quorum", "all", LEASE]);
+
+pub(crate) const ACK: Parameter<&str> = Parameter::list(
     "ack",
     "",
     "how writes are replicated: a replication-mode, quorum with leases for reads (lease), quorum-members with an AOF \
      (durable), WAIT 1 after writes (wait), the replication log, or another link; with LINK+MODE, replies wait for it",
 )
-.one_of(|| NAMES.iter().map(String::as_str).collect())
-.with_role(Role::List);
+.one_of(|| NAMES.iter().map(String::as_str).collect());
 
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| names(plugins::backends()));
-
-/// Joins the names of a link and of a policy that waits for it.
-pub(crate) const WITH_POLICY: char = '+';
 
 pub(crate) const REPLICAS: usize = 2;
 

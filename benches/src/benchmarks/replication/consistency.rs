@@ -22,9 +22,9 @@ use super::sentinels::{self, DOWN_AFTER, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::measure::Latencies;
-use crate::parameters::{Parameter, Scenario};
-use crate::record::Row;
+use crate::parameters::{Millis, Only, Parameter, Scenario, parameters};
 use crate::record::row::{Span, Timeline};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::{Server, System};
 
@@ -34,34 +34,63 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Clients of all three servers record their operations while the primary is cut off, killed or paused, and \
         a replica replaces it. The checker porcupine-rs then searches for an order in which a single server could have \
         given all replies (linearizability). A time line shows the operations for which there is none.",
-    params: &[
+    params: parameters![
         ACK.with_default("async,wait,quorum,lease,all"),
-        Parameter::text("fault", "cut", "what happens to the primary for `seconds`")
-            .one_of(|| vec![CUT, KILL, PAUSE]),
-        Parameter::text("workload", MIXED, "what the clients do").one_of(|| {
-            [MIXED]
-                .into_iter()
-                .chain(Workload::ALL.map(Workload::name))
-                .collect()
-        }),
-        Parameter::text(
-            "delay",
-            "1",
-            "one-way network delay of the first primary, in milliseconds",
-        )
-        .within(0.0, 100.0),
+        FAULT,
+        WORKLOAD,
+        DELAY,
         DOWN_AFTER,
         SECONDS.with_default("5"),
         PARALLEL,
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: |round| {
         ack::split_systems(round)?;
         measure_in_steps(round, start, measure)
     },
+    directives: &[
+        ack::MODE,
+        ack::COPIES,
+        ("repl-diskless-sync-delay", Only::Never),
+        ("appendonly", Only::Never),
+        ("replica-announce-port", Only::Never),
+    ],
+    ..Benchmark::DEFAULT
 };
+
+const FAULT: Parameter<&str> =
+    Parameter::new("fault", "cut", "what happens to the primary for `seconds`")
+        .one_of(|| vec![CUT, KILL, PAUSE]);
+const WORKLOAD: Parameter<&str> = Parameter::new("workload", "mixed", "what the clients do")
+    .one_of(|| {
+        [MIXED]
+            .into_iter()
+            .chain(Workload::ALL.map(Workload::name))
+            .collect()
+    });
+const DELAY: Parameter<Millis> = Parameter::new(
+    "delay",
+    "1",
+    "one-way network delay of the first primary, in milliseconds",
+)
+.within(0.0, 100.0);
+
+const SOME_WRITE: Metric = Metric::higher_is_better("some server takes writes", Unit::Percent)
+    .labeled("some server takes writes, % of the fault");
+const CUT_OFF_WRITES: Metric =
+    Metric::higher_is_better("the cut-off primary takes writes", Unit::Percent)
+        .labeled("the cut-off primary takes writes, % of the fault");
+const CUT_OFF_READS: Metric =
+    Metric::higher_is_better("the cut-off primary answers reads", Unit::Percent)
+        .labeled("the cut-off primary answers reads, % of the fault");
+const VIOLATIONS: Metric =
+    Metric::lower_is_better("groups of keys that are not linearizable", Unit::Number);
+const OPERATION_COUNT: Metric = Metric::total("operations", Unit::Number);
+const WRITE_LATENCY: Metric =
+    Metric::lower_is_better("p50 write latency before the fault", Unit::Millis);
+const READ_LATENCY: Metric =
+    Metric::lower_is_better("p50 read latency before the fault", Unit::Millis);
 
 const CUT: &str = "cut";
 const KILL: &str = "kill";
@@ -97,7 +126,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let system = &system.with_options(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
     let trial = Trial { system, ..trial };
     let mut group = Group::of_primary(trial)?;
-    let delay = trial.scenario.duration_of("delay") / 1000;
+    let delay = trial.get(DELAY);
     let uplink = Proxy::with_delay(group.primary.addr.port(), delay)?;
 
     // As a replica, it must have the address by which the sentinels know it.
@@ -140,7 +169,7 @@ impl Deployment {
         );
 
         let mut all = Workload::ALL.into_iter();
-        let chosen = all.find(|workload| workload.name() == scenario.text_of("workload"));
+        let chosen = all.find(|workload| workload.name() == scenario.get(WORKLOAD));
         let workloads = chosen.map_or(Workload::ALL, |workload| [workload; Workload::ALL.len()]);
         let habits = Habits {
             pause: CLIENT_PAUSE,
@@ -157,7 +186,7 @@ impl Deployment {
             self.uplink.set(Direction::FromServer, conditions);
             self.uplink.set(Direction::ToServer, conditions);
         };
-        let fault = scenario.text_of("fault");
+        let fault = scenario.get(FAULT);
         match fault {
             CUT => silence(true),
             PAUSE => primary.signal("STOP")?,
@@ -165,8 +194,8 @@ impl Deployment {
         }
 
         let begin = clients.now();
-        let length = scenario.duration_of("seconds");
-        let down_after = scenario.duration_of("down-after") / 1000;
+        let length = scenario.get(SECONDS);
+        let down_after = Duration::from_millis(scenario.get(DOWN_AFTER).into());
         let promotes = self.sentinels.is_empty() && down_after < length;
         let end = Instant::now() + length;
         if promotes {
@@ -230,11 +259,14 @@ fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
             .filter(|violation| only.is_none_or(|only| only == violation.anomaly));
         counted.map(|violation| violation.groups).sum::<usize>() as f64
     };
-    row.lower_is_better("groups of keys that are not linearizable", groups(None));
+    row.put(VIOLATIONS, groups(None));
     for anomaly in Anomaly::ALL {
-        row.total(&anomaly.to_string(), groups(Some(anomaly)));
+        row.put(
+            Metric::total(anomaly.to_string(), Unit::Number),
+            groups(Some(anomaly)),
+        );
     }
-    row.total("operations", records.len() as f64);
+    row.put(OPERATION_COUNT, records.len() as f64);
     for violation in &violations {
         row.draw_timeline(timeline(violation, during.start));
     }
@@ -245,23 +277,20 @@ fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
             .filter(|record| record.operation.is_read() && record.has_only_read())
     };
     let writes = || records.iter().filter(|record| record.has_written());
-    row.lower_is_better(
-        "p50 write latency before the fault, ms",
-        p50_ms(writes(), during.start),
-    );
-    row.lower_is_better(
-        "p50 read latency before the fault, ms",
-        p50_ms(reads(), during.start),
-    );
-    let label = "some server takes writes, % of the fault";
-    row.higher_is_better(label, availability(writes(), &during));
+    row.put(WRITE_LATENCY, p50_ms(writes(), during.start));
+    row.put(READ_LATENCY, p50_ms(reads(), during.start));
+    row.put(SOME_WRITE, availability(writes(), &during));
 
-    if row.scenario.text_of("fault") == CUT {
+    if row.scenario.get(FAULT) == CUT {
         let is_cut_off = |record: &&Record| record.server == 0;
-        let label = "the cut-off primary takes writes, % of the fault";
-        row.higher_is_better(label, availability(writes().filter(is_cut_off), &during));
-        let label = "the cut-off primary answers reads, % of the fault";
-        row.higher_is_better(label, availability(reads().filter(is_cut_off), &during));
+        row.put(
+            CUT_OFF_WRITES,
+            availability(writes().filter(is_cut_off), &during),
+        );
+        row.put(
+            CUT_OFF_READS,
+            availability(reads().filter(is_cut_off), &during),
+        );
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 use super::ack::{self, Route};
 use super::broker;
 use super::group::{Group, addr_of, offset};
+use super::modes::BROKER;
 use crate::benchmarks::initial_keys;
 use crate::benchmarks::replay::Recording;
 use crate::load::{Client, wait_until};
@@ -91,7 +92,7 @@ impl Deployment {
             proxies: Vec::new(),
         };
         let mut emulated_broker = None;
-        let group = match (route, trial.scenario.given("broker")) {
+        let group = match (route, trial.get(BROKER)) {
             (Route::Direct, _) => {
                 let system = &ack::configured(system, replicas)?;
                 let trial = Trial { system, ..trial };

@@ -16,7 +16,8 @@ use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, texts, wait_until};
-use crate::record::Row;
+use crate::parameters::{Only, parameters};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
@@ -25,25 +26,31 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Failover time with three sentinels",
     text: "A primary with two replicas is killed. All times count from the kill. The downtime ends when a write \
         succeeds for a client that asks the sentinels for the address.",
-    params: &[DOWN_AFTER, ACK, PARALLEL, CORES],
-    has_servers: true,
+    params: parameters![DOWN_AFTER, ACK, PARALLEL, CORES],
     rounds: 5,
     measure: |round| {
         ack::split_systems(round)?;
         measure_in_steps(round, start, fail_over)
     },
+    directives: &[
+        ack::MODE,
+        ack::COPIES,
+        ("repl-diskless-sync-delay", Only::Never),
+    ],
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const DOWNTIME: &str = "write downtime, ms";
-const AFTER_SUSPICION: &str = "write downtime after the first suspicion, ms";
-pub(crate) const AFTER_DETECTION: &str = "downtime after detection ms";
-pub(crate) const SUSPECTED: &str = "suspected ms";
-pub(crate) const DETECTED: &str = "detected ms";
-pub(crate) const ELECTED: &str = "elected ms";
-pub(crate) const PROMOTED: &str = "promoted ms";
+pub(crate) const DOWNTIME: Metric = Metric::lower_is_better("write downtime", Unit::Millis);
+const AFTER_SUSPICION: Metric =
+    Metric::lower_is_better("write downtime after the first suspicion", Unit::Millis);
+pub(crate) const AFTER_DETECTION: Metric = Metric::detail("downtime after detection", Unit::Millis);
+pub(crate) const SUSPECTED: Metric = Metric::detail("suspected", Unit::Millis);
+pub(crate) const DETECTED: Metric = Metric::detail("detected", Unit::Millis);
+pub(crate) const ELECTED: Metric = Metric::detail("elected", Unit::Millis);
+pub(crate) const PROMOTED: Metric = Metric::detail("promoted", Unit::Millis);
 
 /// The events that end the steps of a failover, with the labels of their metrics.
-const STEPS: [(&str, &str); 4] = [
+const STEPS: [(&str, Metric); 4] = [
     ("+sdown", SUSPECTED),
     ("+odown", DETECTED),
     ("+elected-leader", ELECTED),
@@ -65,8 +72,8 @@ struct Deployment {
     waits: bool,
 }
 
-/// The label of a step, and when a sentinel has reported its end.
-type Event = (&'static str, Instant);
+/// The metric of a step, and when a sentinel has reported its end.
+type Event = (Metric, Instant);
 
 fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let system = &ack::configured(trial.system, REPLICAS)?;
@@ -90,7 +97,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
 
 /// Kills the primary, and reports the time until a new one accepts writes, step by step.
 fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
-    let down_after = row.scenario.duration_of("down-after") / 1000;
+    let down_after = Duration::from_millis(row.scenario.get(DOWN_AFTER).into());
     let (sender, events) = channel();
     let mut clients = Vec::new();
     sentinels::await_discovery(&deployment.sentinels)?;
@@ -111,7 +118,7 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
 
     let millis = |end: Instant| end.duration_since(begin).as_secs_f64() * 1e3;
     let downtime = millis(Instant::now());
-    row.lower_is_better(DOWNTIME, downtime);
+    row.put(DOWNTIME, downtime);
 
     let events = until_all_steps(&events)?;
     if events
@@ -120,17 +127,17 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
     {
         row.invalidate("a failover began before the kill: raise `down-after`");
     }
-    for (_, label) in STEPS {
+    for (_, metric) in STEPS {
         let ends = events
             .iter()
-            .filter(|&&(step, time)| step == label && time >= begin);
-        row.detail(label, ends.map(|&(_, time)| time).min().map(millis));
+            .filter(|&&(step, time)| step == metric && time >= begin);
+        row.put(metric, ends.map(|&(_, time)| time).min().map(millis));
     }
 
     let [after_suspicion, after_detection] =
-        [SUSPECTED, DETECTED].map(|step| row.value_of(step).map(|time| downtime - time));
-    row.lower_is_better(AFTER_SUSPICION, after_suspicion);
-    row.detail(AFTER_DETECTION, after_detection);
+        [SUSPECTED, DETECTED].map(|step| row.get(step).map(|time| downtime - time));
+    row.put(AFTER_SUSPICION, after_suspicion);
+    row.put(AFTER_DETECTION, after_detection);
     Ok(())
 }
 
@@ -149,20 +156,20 @@ fn subscribe(sentinel: &Server, events: Sender<Event>) -> Result<()> {
     Ok(())
 }
 
-/// The label of the step whose end a `pmessage` reports. Replicas and sentinels can be down too, which is no step.
-fn step_of(message: &[String]) -> Option<&'static str> {
+/// The metric of the step whose end a `pmessage` reports. Replicas and sentinels can be down too, which is no step.
+fn step_of(message: &[String]) -> Option<Metric> {
     let [_, _, channel, about] = message else {
         return None;
     };
-    let (_, label) = STEPS.into_iter().find(|(event, _)| event == channel)?;
-    (label == PROMOTED || about.starts_with("master ")).then_some(label)
+    let (_, metric) = STEPS.into_iter().find(|(event, _)| event == channel)?;
+    (metric == PROMOTED || about.starts_with("master ")).then_some(metric)
 }
 
 /// The events so far, once each step has one.
 fn until_all_steps(events: &Receiver<Event>) -> Result<Vec<Event>> {
     let mut all: Vec<Event> = events.try_iter().collect();
-    for (event, label) in STEPS {
-        while all.iter().all(|&(step, _)| step != label) {
+    for (event, metric) in STEPS {
+        while all.iter().all(|&(step, _)| step != metric) {
             let next = events.recv_timeout(TIMEOUT);
             all.push(next.with_context(|| format!("no sentinel has published {event}"))?);
         }

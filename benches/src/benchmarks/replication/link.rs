@@ -13,14 +13,16 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::deployment::TIMEOUT;
-use super::modes::{PROBE_PAUSE_MAX, THROUGHPUT, median_ms};
+use super::modes::{PROBE_PAUSE_MAX, RATE, THROUGHPUT, median_ms};
+use crate::benchmarks::common::{CLIENTS, SECONDS};
 use crate::load::{Acknowledged, Client, Fields, Worker, Writers};
 use crate::measure::Latencies;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::Server;
 
-pub(crate) const LINK_ACK: &str = "p50 time until the link acknowledges, ms";
+pub(crate) const LINK_ACK: Metric =
+    Metric::lower_is_better("p50 time until the link acknowledges", Unit::Millis);
 
 /// The pause between two looks at the link's offset.
 const POLL_PAUSE: Duration = Duration::from_micros(20);
@@ -28,8 +30,8 @@ const POLL_PAUSE: Duration = Duration::from_micros(20);
 /// Adds the figures of the link of `primary` to the row. The link has caught up when this returns.
 pub(super) fn measure(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let (clients, rate) = (scenario.usize_of("clients"), scenario.u32_of("rate"));
-    let length = scenario.duration_of("seconds") / 2;
+    let (clients, rate) = (scenario.get(CLIENTS), scenario.get(RATE));
+    let length = scenario.get(SECONDS) / 2;
     let writers_at = |rate| Writers::connect(primary.addr, clients, Acknowledged::ByReply, rate);
     let mut probe = primary.client()?;
 
@@ -37,7 +39,7 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Resu
     let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
     let times = times_until_acknowledged(&mut probe, length, trial.seed);
     writing.finish()?;
-    row.lower_is_better(LINK_ACK, median_ms(&times?));
+    row.put(LINK_ACK, median_ms(&times?));
 
     // Without a rate, the main run measures the throughput.
     if rate > 0 {
@@ -49,7 +51,7 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Resu
             bail!("{} writes were refused: {refusal}", written.refused);
         }
         let per_second = written.count as f64 / written.elapsed.as_secs_f64();
-        row.higher_is_better(THROUGHPUT, per_second);
+        row.put(THROUGHPUT, per_second);
     }
     time_until_acknowledged(&mut probe).map(drop)
 }

@@ -13,9 +13,9 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::load::Client;
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
+use crate::parameters::{Millis, Parameter, parameters};
 use crate::record::row::Span;
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
@@ -25,42 +25,42 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Two clients compete for each lock with SET NX PX, and sometimes work for longer than its TTL. The holder \
         checks its token with GET and pauses. Then it deletes the lock if the token was its own (get-del), or runs a \
         script that compares and deletes in one step (script).",
-    params: &[
-        Parameter::text("release", "all", "how a client releases its lock")
-            .one_of(|| vec![GET_DEL, SCRIPT])
-            .with_role(Role::List),
-        Parameter::text(
-            "pause",
-            "0,1,2,4",
-            "milliseconds between the GET and the release",
-        )
-        .within(0.0, 6e4),
-        Parameter::integer("ttl", "10", "TTL of a lock in milliseconds"),
-        Parameter::text(
-            "work",
-            "12",
-            "a holder works for a random time of up to this many milliseconds",
-        )
-        .within(0.0, 6e4),
-        Parameter::integer("locks", "8", "number of locks").within(1.0, 500.0),
-        SECONDS,
-        CORES,
-    ],
-    has_servers: true,
+    params: parameters![RELEASE, PAUSE, TTL, WORK, LOCKS, SECONDS, CORES,],
     rounds: 5,
     measure: |round| {
-        round.split_systems_by("release")?;
+        round.split_systems_by(RELEASE.name)?;
         round.measure_on_new_servers(measure)
     },
+    ..Benchmark::DEFAULT
 };
+
+const RELEASE: Parameter<&str> =
+    Parameter::list("release", "all", "how a client releases its lock")
+        .one_of(|| vec![GET_DEL, SCRIPT]);
+pub(crate) const PAUSE: Parameter<Millis> = Parameter::new(
+    "pause",
+    "0,1,2,4",
+    "milliseconds between the GET and the release",
+)
+.within(0.0, 6e4);
+pub(crate) const TTL: Parameter<u32> = Parameter::new("ttl", "10", "TTL of a lock in milliseconds");
+const WORK: Parameter<Millis> = Parameter::new(
+    "work",
+    "12",
+    "a holder works for a random time of up to this many milliseconds",
+)
+.within(0.0, 6e4);
+const LOCKS: Parameter<usize> = Parameter::new("locks", "8", "number of locks").within(1.0, 500.0);
 
 pub(crate) const GET_DEL: &str = "get-del";
 pub(crate) const SCRIPT: &str = "script";
 
-pub(crate) const WRONG: &str = "deleted another client's lock, % of acquisitions";
-pub(crate) const WRONG_COUNT: &str = "wrong deletes";
-pub(crate) const TWO_HOLDERS: &str = "two holders %";
-pub(crate) const ACQUISITIONS: &str = "acquisitions";
+pub(crate) const WRONG: Metric =
+    Metric::lower_is_better("deleted another client's lock", Unit::Percent)
+        .labeled("deleted another client's lock, % of acquisitions");
+pub(crate) const WRONG_COUNT: Metric = Metric::total("wrong deletes", Unit::Number);
+pub(crate) const TWO_HOLDERS: Metric = Metric::detail("two holders", Unit::Percent);
+pub(crate) const ACQUISITIONS: Metric = Metric::total("acquisitions", Unit::Number);
 
 /// The texts of the spans in a row's episodes, each of which is one race between two clients.
 pub(crate) const FIRST_WORKS: &str = "the first holder works";
@@ -162,14 +162,14 @@ fn find_race(plan: Plan, holdings: &[Holding]) -> Option<Vec<Span>> {
 /// Lets clients compete for the locks, and reports how often one deletes the lock of another.
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let clients = (0..CLIENTS_PER_LOCK * scenario.usize_of("locks")).map(|_| server.client());
+    let clients = (0..CLIENTS_PER_LOCK * scenario.get(LOCKS)).map(|_| server.client());
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let plan = Plan {
         uses_script: trial.system.variant == SCRIPT,
-        ttl_ms: scenario.u32_of("ttl"),
-        work: scenario.duration_of("work") / 1000,
-        pause: scenario.duration_of("pause") / 1000,
-        end: Instant::now() + scenario.duration_of("seconds"),
+        ttl_ms: scenario.get(TTL),
+        work: scenario.get(WORK),
+        pause: scenario.get(PAUSE),
+        end: Instant::now() + scenario.get(SECONDS),
     };
 
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
@@ -179,7 +179,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     };
     let threads: Vec<_> = clients.into_iter().enumerate().map(start).collect();
     let mut all = Vec::new();
-    let mut locks = vec![Vec::new(); scenario.usize_of("locks")];
+    let mut locks = vec![Vec::new(); scenario.get(LOCKS)];
     for (number, thread) in threads.into_iter().enumerate() {
         let ended = thread.join();
         let (counts, holdings) = ended.map_err(|_| anyhow!("a client has panicked"))??;
@@ -197,10 +197,10 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let acquisitions = sum(|counts| counts.acquisitions);
     ensure!(acquisitions > 0.0, "no client has got a lock");
     let wrong_deletes = sum(|counts| counts.wrong_deletes);
-    row.lower_is_better(WRONG, 100.0 * wrong_deletes / acquisitions);
-    row.total(WRONG_COUNT, wrong_deletes);
-    row.total(ACQUISITIONS, acquisitions);
-    row.detail(
+    row.put(WRONG, 100.0 * wrong_deletes / acquisitions);
+    row.put(WRONG_COUNT, wrong_deletes);
+    row.put(ACQUISITIONS, acquisitions);
+    row.put(
         TWO_HOLDERS,
         100.0 * sum(|counts| counts.two_holders) / acquisitions,
     );

@@ -12,6 +12,7 @@ pub(crate) mod link;
 pub(crate) mod lock;
 pub(crate) mod modes;
 pub(crate) mod resync;
+mod screen;
 pub(crate) mod sentinels;
 
 use std::thread;
@@ -22,7 +23,7 @@ use crate::parameters::{Parameter, values_of};
 use crate::record::Row;
 use crate::round::{Round, Trial};
 
-const PARALLEL: Parameter = Parameter::old_switch(
+const PARALLEL: Parameter<bool> = Parameter::switch(
     "parallel",
     "run all trials of a round at the same time, each with its own servers",
 );

@@ -18,12 +18,14 @@ use super::deployment::{Deployment, TIMEOUT};
 use super::group::Group;
 use super::link;
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
+use crate::benchmarks::initial_keys::SetupTimes;
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
-use crate::parameters::{Parameter, Role};
-use crate::record::Row;
-use crate::round::{Benchmark, Round, Trial};
+use crate::parameters::{Millis, Only, Parameter, Role, parameters};
+use crate::plugins::LOG;
+use crate::record::{Metric, Row, Unit};
+use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::Server;
 
 pub(crate) const NAME: &str = "replication";
@@ -37,42 +39,70 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         primary themselves. With log, replicas follow Dovetail's replication log, whose broker is emulated unless \
         `broker` names a real one. `delay` does not apply to an outside link, which has replicas and a measured loss only \
         if a server can follow it. With LINK+MODE, a write is acknowledged when the link has it.",
-    params: &[
+    params: parameters![
         ACK.with_default("all"),
         WORKLOAD,
-        Parameter::text(
+        BROKER.only_with(ACK, &[LOG]),
+        RATE,
+        DELAY,
+        REPLICA_COUNT,
+        CLIENTS,
+        SECONDS.only_without(WORKLOAD).with_default("0.6"),
+        SAMPLE.only_beside(WORKLOAD),
+        CORES,
+    ],
+    rounds: 8,
+    measure: round,
+    servers: "server=dovetail",
+    directives: &[
+        ack::MODE,
+        ack::COPIES,
+        ("repl-diskless-sync-delay", Only::Never),
+    ],
+    screen: Some(|section| {
+        Some(replay::warn_about_redis(
+            section,
+            super::screen::screen(section)?,
+        ))
+    }),
+    expected_seconds: Some(expected_seconds),
+    ..Benchmark::DEFAULT
+};
+
+pub(super) const BROKER: Parameter<Option<&str>> = Parameter::new(
             "broker",
             "",
             "a nats:// or kafka:// URL for ack=log, instead of the emulated broker; the server needs that feature",
         )
         .checked_by(without_login)
-        .with_role(Role::Setting),
-        Parameter::integer("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8),
-        Parameter::text(
-            "delay",
-            "1",
-            "one-way network delay between servers, and to the emulated broker, in milliseconds",
-        )
-        .within(0.0, 200.0),
-        Parameter::integer("replicas", "2", "replicas of the primary").within(1.0, 100.0),
-        CLIENTS,
-        SECONDS.with_default("0.6"),
-        SAMPLE,
-        CORES,
-    ],
-    has_servers: true,
-    rounds: 8,
-    measure: round,
-};
+        .with_role(Role::Setting);
+pub(super) const RATE: Parameter<u32> =
+    Parameter::new("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8);
+pub(super) const DELAY: Parameter<Millis> = Parameter::new(
+    "delay",
+    "1",
+    "one-way network delay between servers, and to the emulated broker, in milliseconds",
+)
+.within(0.0, 200.0);
+pub(super) const REPLICA_COUNT: Parameter<usize> =
+    Parameter::new("replicas", "2", "replicas of the primary").within(1.0, 100.0);
 
-pub(crate) const LATENCY: &str = "p50 write latency, ms";
-pub(crate) const READ_LATENCY: &str = "p50 read latency, ms";
+pub(crate) const LATENCY: Metric = Metric::lower_is_better("p50 write latency", Unit::Millis);
+pub(crate) const READ_LATENCY: Metric = Metric::lower_is_better("p50 read latency", Unit::Millis);
 /// Only a recording has a mix of reads and writes.
-pub(crate) const MEAN_LATENCY: &str = "mean latency of all requests, ms";
-pub(crate) const LAG: &str = "p50 replica lag, ms";
-pub(crate) const LOST: &str = "acknowledged writes lost";
-pub(crate) const THROUGHPUT: &str = "throughput, acknowledged writes/s";
-pub(crate) const CPU: &str = "primary CPU us/request";
+pub(crate) const MEAN_LATENCY: Metric =
+    Metric::lower_is_better("mean latency of all requests", Unit::Millis);
+pub(crate) const LAG: Metric = Metric::lower_is_better("p50 replica lag", Unit::Millis);
+pub(crate) const LOST: Metric = Metric::lower_is_better("acknowledged writes lost", Unit::Number);
+pub(crate) const THROUGHPUT: Metric = Metric::higher_is_better("throughput", Unit::PerSecond)
+    .labeled("throughput, acknowledged writes/s");
+pub(crate) const CPU: Metric = Metric::detail("CPU time of the primary per request", Unit::Micros)
+    .labeled("primary CPU us/request");
+const P99_WRITE: Metric = Metric::detail("p99 write", Unit::Millis);
+const MAX_LAG: Metric = Metric::highest("max lag", Unit::Millis);
+const KILLS: Metric = Metric::total("kills", Unit::Number);
+const KILLS_WITH_LOSS: Metric = Metric::total("kills with loss", Unit::Number);
+const SENT_WRITES: Metric = Metric::detail("sent writes/s", Unit::PerSecond);
 
 /// The note of a mode that guarantees to keep acknowledged writes.
 pub(crate) const LINEARIZABLE: &str = "linearizable";
@@ -120,9 +150,9 @@ struct Costs {
 
 fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let delay = scenario.duration_of("delay") / 1000;
+    let delay = scenario.get(DELAY);
     let mut deployment =
-        Deployment::start(trial, scenario.usize_of("replicas"), Some(delay), recording)?;
+        Deployment::start(trial, scenario.get(REPLICA_COUNT), Some(delay), recording)?;
     if deployment.group.is_linearizable()? {
         row.note(LINEARIZABLE);
     }
@@ -133,7 +163,7 @@ fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) 
         link::measure(trial, &deployment.group.primary, row)?;
     }
 
-    let length = scenario.duration_of("seconds");
+    let length = scenario.get(SECONDS);
     let costs = match recording {
         Some(recording) => {
             let costs = run_recording(trial, recording, &deployment.group.primary, row)?;
@@ -143,13 +173,13 @@ fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) 
         None => write_until_failure(trial, &mut deployment, length, row)?,
     };
 
-    row.lower_is_better(LATENCY, median_ms(&costs.writes));
-    row.lower_is_better(READ_LATENCY, median_ms(&costs.reads));
+    row.put(LATENCY, median_ms(&costs.writes));
+    row.put(READ_LATENCY, median_ms(&costs.reads));
     // As in `latency`, a percentile needs ten samples beyond it.
     if costs.writes.count() >= 1000 {
-        row.detail("p99 write ms", costs.writes.micros_at(99.0) / 1e3);
+        row.put(P99_WRITE, costs.writes.micros_at(99.0) / 1e3);
     }
-    row.detail(CPU, 1e6 * costs.cpu);
+    row.put(CPU, 1e6 * costs.cpu);
     Ok(())
 }
 
@@ -166,7 +196,7 @@ fn run_recording(
     let mut replay = Replay::resume(recording, primary.addr, replay::sample(trial, recording))?;
     let (replayed, usage) = primary.process.usage_during(|| replay.run())?;
     replay::judge(&replay, &replayed, row)?;
-    row.lower_is_better(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);
+    row.put(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);
     Ok(Costs {
         cpu: usage.cpu / replayed.outcome.requests as f64,
         writes: replayed.writes,
@@ -192,8 +222,8 @@ fn write_until_failure(
     } else {
         Acknowledged::ByReply
     };
-    let clients = trial.scenario.usize_of("clients");
-    let rate = trial.scenario.u32_of("rate");
+    let clients = trial.get(CLIENTS);
+    let rate = trial.get(RATE);
     let mut writers = Writers::connect(group.primary.addr, clients, acknowledged, rate)?;
     let begin = Instant::now();
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
@@ -224,17 +254,17 @@ fn write_until_failure(
 
     if let Some(promoted) = deployment.promote()? {
         let lost = lost_writes(&written, &mut promoted.client()?)?;
-        row.lower_is_better(LOST, lost);
-        row.lower_is_better(LAG, median_ms(&lags));
-        row.highest("max lag ms", lags.percentiles().max / 1e3);
-        row.total("kills", 1.0);
-        row.total("kills with loss", f64::from(lost > 0.0));
+        row.put(LOST, lost);
+        row.put(LAG, median_ms(&lags));
+        row.put(MAX_LAG, lags.percentiles().max / 1e3);
+        row.put(KILLS, 1.0);
+        row.put(KILLS_WITH_LOSS, f64::from(lost > 0.0));
     }
 
     let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
     match rate {
-        0 => row.higher_is_better(THROUGHPUT, per_second(written.count)),
-        _ => row.detail("sent writes/s", per_second(written.sent)),
+        0 => row.put(THROUGHPUT, per_second(written.count)),
+        _ => row.put(SENT_WRITES, per_second(written.sent)),
     }
     if per_second(written.sent) < SUSTAINED * f64::from(rate) {
         row.invalidate("the offered load was not sustained: lower `rate`, or add `clients`");
@@ -335,6 +365,17 @@ struct Probed {
     reads: Latencies,
 }
 
+/// The constants are for starting the servers and failing over.
+fn expected_seconds(run: Outline<'_>) -> f64 {
+    let each = match replay::setup_times(run) {
+        None => SECONDS.first_in(run.params).as_secs_f64() + 0.9,
+        Some(SetupTimes { start, save }) => {
+            3.0 * start + save + SAMPLE.first_in(run.params).as_secs_f64() + 1.0
+        }
+    };
+    run.trials() * ACK.all_in(run.params).len() as f64 * each
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -350,7 +391,7 @@ mod tests {
             "async quorum all lease durable wait log"
         );
 
-        let params = benchmarks::all().flat_map(|benchmark| benchmark.params);
+        let params = benchmarks::all().flat_map(|benchmark| benchmark.parameters());
         for ack in params.filter(|param| param.name == ACK.name) {
             assert_eq!(ack.allowed_names(), compared);
             assert_eq!(ack.checked(&["all".to_owned()]).unwrap(), ["all"]);

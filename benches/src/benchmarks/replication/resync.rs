@@ -3,7 +3,7 @@
 //! REPLICAOF begins and ends the outage. The replica then sends PSYNC at once, with the same replication ID and offset
 //! as after a broken connection, and no retry timer is part of the result.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
@@ -12,9 +12,9 @@ use super::group::{Group, SYNC_TIMEOUT, addr_of, offset};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{self, BYTES_OR_RANGE, CORES, KEYS, megabytes};
 use crate::load::{Client, OpenLoop, Request, Requests, SET, ValueSizes, wait_until};
-use crate::parameters::{Parameter, Scenario};
-use crate::record::Row;
+use crate::parameters::{Only, Parameter, Scenario, parameters};
 use crate::record::row::Span;
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::await_idle;
 
@@ -23,44 +23,60 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Full and partial resyncs",
     text: "A new replica gets a full resync. Then it is disconnected, misses a part of the replication stream, and \
         reconnects. A proxy counts the bytes that the primary sends until the replica has caught up.",
-    params: &[
+    params: parameters![
         KEYS,
         BYTES_OR_RANGE,
-        Parameter::integer(
-            "missed",
-            "500k,20M",
-            "bytes of writes that the replica misses; 0 measures only the first full resync",
-        )
-        .within(0.0, 4e9),
-        Parameter::integer("backlog", "", "repl-backlog-size in bytes"),
-        Parameter::integer("rate", "", "SETs per second while the replica catches up"),
-        Parameter::integer(
-            "bandwidth",
-            "",
-            "bytes per second to the replica while it catches up",
-        ),
-        Parameter::integer(
-            "buffer",
-            "",
-            "hard client-output-buffer-limit of replicas in bytes",
-        ),
-        Parameter::text("timeout", "60", "seconds that the replica gets to catch up")
-            .within(0.001, 1e5),
+        MISSED_BYTES,
+        BACKLOG_SIZE,
+        RATE.unless(MISSED_BYTES, &["0"]),
+        BANDWIDTH.unless(MISSED_BYTES, &["0"]),
+        BUFFER,
+        TIME_LIMIT.unless(MISSED_BYTES, &["0"]),
         PARALLEL,
         CORES,
     ],
-    has_servers: true,
     rounds: 5,
     measure: |round| measure_in_steps(round, first_resync, outage),
+    directives: &[
+        ("repl-diskless-sync-delay", Only::Never),
+        ("repl-backlog-size", Only::Without(BACKLOG_SIZE.name)),
+        ("client-output-buffer-limit", Only::Without(BUFFER.name)),
+    ],
+    ..Benchmark::DEFAULT
 };
 
-pub(crate) const SENT: &str = "sent until the replica has caught up, MB";
-pub(crate) const FULL: &str = "full resyncs";
-pub(crate) const PARTIAL: &str = "partial resyncs";
-pub(crate) const MISSED: &str = "missed MB";
-pub(crate) const BACKLOG: &str = "backlog MB";
-pub(crate) const OVERFLOWS: &str = "buffer overflows";
-pub(crate) const CATCH_UP: &str = "catch-up s";
+pub(crate) const MISSED_BYTES: Parameter<u32> = Parameter::new(
+    "missed",
+    "500k,20M",
+    "bytes of writes that the replica misses; 0 measures only the first full resync",
+)
+.within(0.0, 4e9);
+pub(crate) const BACKLOG_SIZE: Parameter<Option<u32>> =
+    Parameter::new("backlog", "", "repl-backlog-size in bytes");
+const RATE: Parameter<Option<u32>> =
+    Parameter::new("rate", "", "SETs per second while the replica catches up");
+const BANDWIDTH: Parameter<Option<u32>> = Parameter::new(
+    "bandwidth",
+    "",
+    "bytes per second to the replica while it catches up",
+);
+const BUFFER: Parameter<Option<u32>> = Parameter::new(
+    "buffer",
+    "",
+    "hard client-output-buffer-limit of replicas in bytes",
+);
+const TIME_LIMIT: Parameter<Duration> =
+    Parameter::new("timeout", "60", "seconds that the replica gets to catch up").within(0.001, 1e5);
+
+pub(crate) const SENT: Metric =
+    Metric::lower_is_better("sent until the replica has caught up", Unit::Megabytes);
+pub(crate) const FULL: Metric = Metric::detail("full resyncs", Unit::Number);
+pub(crate) const PARTIAL: Metric = Metric::detail("partial resyncs", Unit::Number);
+pub(crate) const MISSED: Metric = Metric::detail("missed", Unit::Megabytes);
+pub(crate) const BACKLOG: Metric = Metric::detail("backlog", Unit::Megabytes);
+pub(crate) const OVERFLOWS: Metric = Metric::detail("buffer overflows", Unit::Number);
+pub(crate) const CATCH_UP: Metric = Metric::detail("catch-up", Unit::Seconds);
+const FIRST_RESYNC: Metric = Metric::lower_is_better("first full resync", Unit::Seconds);
 
 /// The texts of the spans in a row's episodes: how each attempt to resync went.
 pub(crate) const WAS_PARTIAL: &str = "partial resync";
@@ -69,7 +85,7 @@ pub(crate) const WAS_ABORTED: &str = "aborted full resync";
 pub(crate) const WAS_UNFINISHED: &str = "unfinished resync";
 
 /// The counters of the primary in `INFO stats`, with the labels of their metrics.
-const COUNTERS: [(&str, &str); 3] = [
+const COUNTERS: [(&str, Metric); 3] = [
     ("sync_partial_ok", PARTIAL),
     ("sync_full", FULL),
     ("client_output_buffer_limit_disconnections", OVERFLOWS),
@@ -78,15 +94,15 @@ const COUNTERS: [(&str, &str); 3] = [
 /// Fills a primary, and measures the full resync of a new replica. Returns both, and SETs of their keys.
 fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
     let scenario = trial.scenario;
-    let keys = scenario.u32_of("keys");
+    let keys = scenario.get(KEYS);
     let mut group = Group::of_primary(trial)?;
     let mut primary = common::fill_strings(trial, &group.primary, keys)?;
-    if let backlog @ 1.. = scenario.u32_of("backlog") {
+    if let Some(backlog) = scenario.get(BACKLOG_SIZE) {
         primary.configure("repl-backlog-size", &backlog.to_string())?;
     }
 
     let mut replica = group.start_replica(trial)?;
-    if let buffer @ 1.. = scenario.u32_of("buffer") {
+    if let Some(buffer) = scenario.get(BUFFER) {
         let limit = format!("replica {buffer} 0 0");
         primary.configure("client-output-buffer-limit", &limit)?;
         // A replica of Redis 8 buffers changes too, up to its own limit.
@@ -108,10 +124,10 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
     let watched = || group.replicas[0].process.usage_during(resync);
     let ((seconds, replica_usage), primary_usage) = group.primary.process.usage_during(watched)?;
 
-    row.lower_is_better("first full resync, s", seconds);
+    row.put(FIRST_RESYNC, seconds);
     for (role, usage) in [("primary", primary_usage), ("replica", replica_usage)] {
-        let label = format!("CPU time of the {role} in the first full resync, s");
-        row.lower_is_better(&label, usage.cpu);
+        let name = format!("CPU time of the {role} in the first full resync");
+        row.put(Metric::lower_is_better(name, Unit::Seconds), usage.cpu);
     }
     Ok((group, common::sets(trial, keys, 1)?))
 }
@@ -120,7 +136,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
 fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
     let (group, sets) = prepared;
     let scenario = row.scenario.clone();
-    if scenario.u32_of("missed") == 0 {
+    if scenario.get(MISSED_BYTES) == 0 {
         return Ok(());
     }
     let addr = group.primary.addr;
@@ -137,40 +153,40 @@ fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
     let before = primary.info("stats")?;
 
     let link = Proxy::to(addr.port())?;
-    let bandwidth = u64::from(scenario.u32_of("bandwidth"));
+
     let conditions = ProxyConditions {
-        bytes_per_second: (bandwidth > 0).then_some(bandwidth),
+        bytes_per_second: scenario.get(BANDWIDTH).map(u64::from),
         ..ProxyConditions::default()
     };
     link.set(Direction::FromServer, conditions);
-    let writer = match scenario.u32_of("rate") {
-        0 => None,
-        rate => Some(OpenLoop::of_one_writer(rate).send_to(addr, sets)?),
+    let writer = match scenario.get(RATE) {
+        None => None,
+        Some(rate) => Some(OpenLoop::of_one_writer(rate).send_to(addr, sets)?),
     };
     let begin = Instant::now();
     replica.follow(addr_of(&link))?;
     let full_before = before.integer("sync_full")?;
     let attempts = catch_up(&scenario, &mut primary, &mut replica, full_before)?;
     let seconds = begin.elapsed().as_secs_f64();
-    row.lower_is_better(SENT, megabytes(link.carried_by_all(Direction::FromServer)));
+    row.put(SENT, megabytes(link.carried_by_all(Direction::FromServer)));
     let after = primary.info("stats")?;
     if let Some(writer) = writer {
         writer.finish()?.ensure_accepted()?;
     }
 
-    for (field, label) in COUNTERS {
+    for (field, metric) in COUNTERS {
         let both = after.integer(field).ok().zip(before.integer(field).ok());
-        row.detail(
-            label,
+        row.put(
+            metric,
             both.map(|(now, then)| now.saturating_sub(then) as f64),
         );
     }
-    row.detail(MISSED, megabytes(missed));
-    row.detail(BACKLOG, backlog.ok().map(megabytes));
-    row.detail(CATCH_UP, seconds);
+    row.put(MISSED, megabytes(missed));
+    row.put(BACKLOG, backlog.ok().map(megabytes));
+    row.put(CATCH_UP, seconds);
     row.episodes.push(attempts.spans());
     if !attempts.has_caught_up {
-        let timeout = scenario.text_of("timeout");
+        let timeout = scenario.text(TIME_LIMIT);
         row.invalidate(format!(
             "the replica has not caught up after {timeout} s: bytes, resyncs and time are lower bounds"
         ));
@@ -181,10 +197,10 @@ fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
 /// Overwrites keys until the replication stream has grown by the parameter `missed`.
 fn write_missed(scenario: &Scenario, primary: &mut Client) -> Result<()> {
     let set = Request::parse(SET, ValueSizes::of(scenario))?;
-    let keys = scenario.u32_of("keys");
+    let keys = scenario.get(KEYS);
 
     // The sizes of the values may vary, so each SET is measured.
-    let mut missing = scenario.usize_of("missed");
+    let mut missing = scenario.get(MISSED_BYTES) as usize;
     let mut count = 0;
     let mut one = Vec::new();
     while missing > 0 {
@@ -237,7 +253,7 @@ fn catch_up(
     replica: &mut Client,
     full_before: u64,
 ) -> Result<Attempts> {
-    let timeout = scenario.duration_of("timeout");
+    let timeout = scenario.get(TIME_LIMIT);
     let begin = Instant::now();
     let mut target = None;
     let mut attempts = Attempts::default();

@@ -12,8 +12,8 @@ use crate::parameters::Parameter;
 use crate::round::Trial;
 use crate::server::{Kind, Server, System};
 
-pub(super) const DOWN_AFTER: Parameter =
-    Parameter::integer("down-after", "1k", "Sentinel's down-after-milliseconds");
+pub(crate) const DOWN_AFTER: Parameter<u32> =
+    Parameter::new("down-after", "1k", "Sentinel's down-after-milliseconds");
 
 /// The number of sentinels, and how many of them must agree that the primary is down.
 pub(super) const SENTINELS: usize = 3;
@@ -45,7 +45,7 @@ pub(crate) fn start_one(
     earlier: &[Server],
 ) -> Result<Server> {
     let spaced = |addr: SocketAddr| format!("{} {}", addr.ip(), addr.port());
-    let down_after = trial.scenario.u32_of("down-after");
+    let down_after = trial.get(DOWN_AFTER);
     let mut lines = vec![
         format!("sentinel myid {id:040}"),
         format!("sentinel monitor {NAME} {} {QUORUM}", spaced(addr)),

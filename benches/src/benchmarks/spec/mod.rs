@@ -7,6 +7,7 @@ mod measure;
 mod memtier;
 mod stream;
 mod suite;
+mod summary;
 
 use std::path::Path;
 use std::time::Instant;
@@ -17,8 +18,8 @@ use dovetail_base::glob::{self, CaseFold};
 use self::measure::{Runner, Sample, calibrate, ensure_declared_keys, start_filled};
 use self::suite::Test;
 use super::common::{self, CORES, SECONDS};
-use crate::parameters::{Parameter, Role, Scenario, values_of};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, Scenario, parameters, values_of};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, order, progress};
 use crate::server::Target;
 
@@ -28,47 +29,58 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Each scenario is read from its file and sent by our load generator, in a closed loop. All servers get the same \
         data and the same requests. A measurement is much shorter than the minutes that the specification asks for, \
         and large datasets are scaled down, so the values are not those of memtier_benchmark.",
-    params: &[
-        Parameter::text(
-            "suites",
-            "",
-            "the folder of the unpacked package, or its test-suites",
-        )
-        .with_role(Role::Setting),
-        Parameter::text("test", "*", "names of scenarios, with * and ?").with_role(Role::List),
-        Parameter::text("group", "*", "command groups, such as string or hash")
-            .with_role(Role::List),
+    params: parameters![
+        SUITES,
+        TEST,
+        GROUP,
         SECONDS.with_default("0.1").with_role(Role::Setting),
-        Parameter::integer(
+        REPEATS,
+        DATASET_MB,
+        MEMORY_GB,
+        CORES,
+    ],
+    rounds: 1,
+    measure: round,
+    summary: Some(summary::of),
+    ..Benchmark::DEFAULT
+};
+
+const SUITES: Parameter<Option<&str>> = Parameter::new(
+    "suites",
+    "",
+    "the folder of the unpacked package, or its test-suites",
+)
+.with_role(Role::Setting);
+const TEST: Parameter<&str> = Parameter::list("test", "*", "names of scenarios, with * and ?");
+const GROUP: Parameter<&str> =
+    Parameter::list("group", "*", "command groups, such as string or hash");
+const REPEATS: Parameter<u32> = Parameter::new(
             "repeats",
             "1",
             "measurements of each scenario in a round, on the same servers; much faster than further rounds",
         )
         .within(1.0, 1e3)
-        .with_role(Role::Setting),
-        Parameter::integer(
-            "dataset-mb",
-            "16",
-            "datasets whose preload has more MB of requests are scaled down; 1M scales none",
-        )
-        .with_role(Role::Setting),
-        Parameter::integer(
-            "memory-gb",
-            "10",
-            "scenarios whose data may need more GB in all servers together are not run",
-        )
-        .with_role(Role::Setting),
-        CORES,
-    ],
-    has_servers: true,
-    rounds: 1,
-    measure: round,
-};
+        .with_role(Role::Setting);
+const DATASET_MB: Parameter<u32> = Parameter::new(
+    "dataset-mb",
+    "16",
+    "datasets whose preload has more MB of requests are scaled down; 1M scales none",
+)
+.with_role(Role::Setting);
+const MEMORY_GB: Parameter<u32> = Parameter::new(
+    "memory-gb",
+    "10",
+    "scenarios whose data may need more GB in all servers together are not run",
+)
+.with_role(Role::Setting);
 
-pub(crate) const CPU: &str = "server CPU time per request, us";
-pub(crate) const REPLY_BYTES: &str = "reply bytes";
-pub(crate) const DIVISOR: &str = "dataset divided by";
-pub(crate) const HIT_RATIO: &str = "hit ratio";
+pub(crate) const CPU: Metric = Metric::lower_is_better("server CPU time per request", Unit::Micros);
+pub(crate) const REPLY_BYTES: Metric = Metric::detail("reply", Unit::Bytes);
+pub(crate) const DIVISOR: Metric = Metric::detail("dataset divided by", Unit::Number);
+pub(crate) const HIT_RATIO: Metric = Metric::detail("hit ratio", Unit::Number);
+const THROUGHPUT: Metric = Metric::detail("throughput", Unit::KiloOpsPerSecond).labeled("k ops/s");
+const P99: Metric = Metric::detail("p99", Unit::Micros);
+const REQUEST_COUNT: Metric = Metric::detail("requests", Unit::Number);
 
 /// The memory that a server is assumed to need for each byte of the preload's requests.
 const BYTES_PER_BYTE: f64 = 3.0;
@@ -144,7 +156,7 @@ fn skip(round: &mut Round, test: &str, reason: &str) {
 
 /// The selected scenarios that can be run, in families with the same dataset.
 fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
-    let folder = settings.text_of("suites");
+    let folder = settings.text(SUITES);
     ensure!(
         !folder.is_empty(),
         "give suites=FOLDER; `pip install --no-deps --target FOLDER redis-benchmarks-specification==0.3.47` fills it"
@@ -172,7 +184,7 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
 
         selected.push([name.clone(), suite::group_of(&yaml).to_owned()]);
         let test = Test::new(&name, &yaml).and_then(|mut test| {
-            let limit = 1e6 * settings.number_of("dataset-mb");
+            let limit = 1e6 * f64::from(settings.get(DATASET_MB));
             let pending = test.dataset.pending_bytes();
             ensure!(
                 pending <= limit,
@@ -180,7 +192,8 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
             );
             test.limit_to(limit);
             let each = BYTES_PER_BYTE * (test.dataset.preload_bytes() + pending);
-            let fits = each * round.systems.len() as f64 <= 1e9 * settings.number_of("memory-gb");
+            let fits =
+                each * round.systems.len() as f64 <= 1e9 * f64::from(settings.get(MEMORY_GB));
             ensure!(fits, "its data may need more than memory-gb");
             Ok(test)
         });
@@ -226,7 +239,7 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
     // Each scenario has its own keys, so that none finds its data in the CPU caches, and its own order of servers.
     let test_seed = xxhash_rust::xxh3::xxh3_64(test.name.as_bytes());
     let order_of = |number| order(servers.len(), number, round.seed ^ test_seed);
-    let repeats = settings.u32_of("repeats");
+    let repeats = settings.get(REPEATS);
     let changes_before = changes(servers);
     let mut runners = Vec::from_iter(servers.iter().map(|server| {
         let server = server.as_ref().map_err(String::clone)?;
@@ -235,7 +248,7 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
 
     let plan = calibrate(
         &test.load,
-        settings.number_of("seconds"),
+        settings.get(SECONDS).as_secs_f64(),
         repeats,
         |turns| {
             let order = order_of(round.number).into_iter();
@@ -339,7 +352,7 @@ fn with_hit_ratio(
     if let Some(before) = before
         && let Some(after) = lookups(server)
     {
-        row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
+        row.put(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
     }
     Ok(())
 }
@@ -381,12 +394,12 @@ fn lookups(server: &Target) -> Option<(f64, f64)> {
 fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
     let outcome = &sample.outcome;
     let requests = outcome.requests as f64;
-    row.lower_is_better(CPU, 1e6 * sample.cpu / requests);
-    row.detail("k ops/s", outcome.per_second() / 1e3);
-    row.detail("p99 us", outcome.latencies.percentiles().p99);
-    row.detail("requests", requests);
-    row.detail(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
-    row.detail(DIVISOR, test.divisor as f64);
+    row.put(CPU, 1e6 * sample.cpu / requests);
+    row.put(THROUGHPUT, outcome.per_second() / 1e3);
+    row.put(P99, outcome.latencies.percentiles().p99);
+    row.put(REQUEST_COUNT, requests);
+    row.put(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
+    row.put(DIVISOR, test.divisor as f64);
     common::put_replies(row, &outcome.counts);
 
     if turns < test.load.connections {

@@ -9,9 +9,11 @@ use dovetail_testkit::Value;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::MAXMEMORY;
+use crate::benchmarks::common::{BYTES, KEYS};
 use crate::load::{Client, Worker, key_name};
 use crate::measure::Process;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::{Server, System};
 
@@ -50,8 +52,8 @@ impl Filled {
     /// Starts a server, and writes version 0 of each key.
     pub(super) fn start(trial: Trial<'_>) -> Result<Self> {
         let mut server = trial.testbed.start_empty(&system(trial))?;
-        let keys = trial.scenario.u32_of("keys");
-        let bytes = trial.scenario.usize_of("bytes");
+        let keys = trial.get(KEYS);
+        let bytes = trial.get(BYTES);
 
         let fill = server.watched(|server| {
             let mut client = server.client()?;
@@ -92,23 +94,23 @@ pub(super) fn system(trial: Trial<'_>) -> System {
 
 /// The parameter `maxmemory`, as the value of the directive.
 pub(super) fn maxmemory(trial: Trial<'_>) -> String {
-    trial.scenario.number_of("maxmemory").to_string()
+    (trial.get(MAXMEMORY) as f64).to_string()
 }
 
 /// Divides `bytes` by the parameter `maxmemory`.
 pub(super) fn of_maxmemory(trial: Trial<'_>, bytes: u64) -> f64 {
-    bytes as f64 / trial.scenario.number_of("maxmemory")
+    bytes as f64 / trial.get(MAXMEMORY) as f64
 }
 
 /// Adds the metric `peak memory WHEN / maxmemory` for a peak of `bytes`.
 pub(super) fn put_peak(trial: Trial<'_>, row: &mut Row, when: &str, bytes: u64) {
-    let label = format!("peak memory {when} / maxmemory");
-    row.lower_is_better(&label, of_maxmemory(trial, bytes));
+    let peak = Metric::lower_is_better(format!("peak memory {when} / maxmemory"), Unit::Number);
+    row.put(peak, of_maxmemory(trial, bytes));
 }
 
 /// The bytes of all values.
 pub(super) fn value_bytes(trial: Trial<'_>) -> f64 {
-    trial.scenario.number_of("keys") * trial.scenario.number_of("bytes")
+    f64::from(trial.get(KEYS)) * trial.get(BYTES) as f64
 }
 
 /// Reads the field `tiered_NAME` of INFO.
@@ -168,8 +170,8 @@ pub(super) fn ensure_reply(key: u32, reply: &Value, expected: &Value) -> Result<
 
 /// Checks the number of keys, and the values of some of them.
 pub(super) fn check(trial: Trial<'_>, server: &Server) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys");
-    let bytes = trial.scenario.usize_of("bytes");
+    let keys = trial.get(KEYS);
+    let bytes = trial.get(BYTES);
     let mut client = server.client()?;
     client.ensure_keys(keys)?;
     for key in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {

@@ -14,6 +14,8 @@ use dovetail_testkit::process::TempDir;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
+use super::DEPTH;
+use crate::benchmarks::common::{BYTES, KEYS, SECONDS};
 use crate::load::Worker;
 use crate::measure::Latencies;
 use crate::round::Trial;
@@ -63,7 +65,7 @@ impl Disk {
 
     /// Reads the pages of one value at a time at random offsets, with `depth` reads in flight.
     pub(super) fn read_at_random(&mut self, trial: Trial<'_>, depth: usize) -> Result<Reads> {
-        let length = trial.scenario.usize_of("bytes").next_multiple_of(PAGE);
+        let length = trial.get(BYTES).next_multiple_of(PAGE);
         let raw = self.file(trial)?;
         let mut seeds = SmallRng::seed_from_u64(trial.seed ^ depth as u64);
 
@@ -78,7 +80,7 @@ impl Disk {
         };
         let reads: Vec<RandomRead> = (0..depth).map(read).collect();
 
-        let end = begin + trial.scenario.duration_of("seconds");
+        let end = begin + trial.get(SECONDS);
         let latencies = match FileRing::open(u32::try_from(depth)?) {
             Ok(ring) => repeat_in_ring(ring, reads, end)?,
             Err(_) => repeat_in_threads(reads, end)?,
@@ -94,7 +96,7 @@ impl Disk {
         if let Some(known) = self.random {
             return Ok(known);
         }
-        let reads = self.read_at_random(trial, trial.scenario.usize_of("depth"))?;
+        let reads = self.read_at_random(trial, trial.get(DEPTH))?;
         Ok(*self.random.insert(reads.per_second))
     }
 
@@ -131,8 +133,7 @@ impl Disk {
 
         let directory = trial.testbed.scratch()?;
         let file = create(&directory.path().join("raw"))?;
-        let bytes =
-            u64::from(trial.scenario.u32_of("keys")) * u64::from(trial.scenario.u32_of("bytes"));
+        let bytes = u64::from(trial.get(KEYS)) * trial.get(BYTES) as u64;
 
         let mut rng = SmallRng::seed_from_u64(trial.seed);
         let mut memory = Vec::new();

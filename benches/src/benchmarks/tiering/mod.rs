@@ -16,50 +16,69 @@ use self::dataset::Filled;
 use self::disk::Disk;
 use super::common::{BYTES, CORES, KEYS, SECONDS, values_beside};
 use crate::measure::{Stats, ratio};
-use crate::parameters::{Parameter, Role, values_of};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, parameters, values_of};
+use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
+use std::time::Duration;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "tiering",
     title: "Tiered storage: more data than memory",
     text: "Incompressible strings under keys of 16 bytes. A server with a cold store gets maxmemory; one without keeps \
         everything in memory. The raw disk is measured with direct I/O, as a baseline.",
-    params: &[
-        Parameter::text("phase", "all", "phases to run").one_of(|| PHASES.to_vec()),
+    params: parameters![
+        PHASE,
         KEYS.with_default("500k").within(2e3, 4e9),
         BYTES.with_default("1k").within(64.0, 1e6),
-        Parameter::integer(
-            "maxmemory",
-            "50M",
-            "maxmemory in bytes, for servers with a cold store",
-        )
-        .within(1e6, 1e13)
-        .with_role(Role::Data),
-        SECONDS.with_default("0.5").with_role(Role::Setting),
-        setting("passes", "3", "repetitions of the phases hot and cold").within(1.0, 1e3),
-        setting("depth", "16", "queue depth of cold reads").within(1.0, 1e3),
-        setting("replacements", "2", "SETs per key in the phase replace").within(1.0, 1e3),
-        setting("rate", "20k", "requests per second in the soak"),
-        Parameter::text("duration", "5", "seconds of the soak")
-            .within(0.1, 1e7)
+        MAXMEMORY,
+        SECONDS
+            .only_with(PHASE, &["hot", "cold"])
+            .with_default("0.5")
             .with_role(Role::Setting),
+        PASSES.only_with(PHASE, &["hot", "cold"]),
+        DEPTH.only_with(PHASE, &["cold"]),
+        REPLACEMENTS.only_with(PHASE, &["replace"]),
+        RATE.only_with(PHASE, &["soak"]),
+        SOAK_TIME.only_with(PHASE, &["soak"]),
         CORES,
     ],
-    has_servers: true,
     rounds: 1,
     measure,
+    servers: "cold=none,log server=dovetail",
+    ..Benchmark::DEFAULT
 };
+
+const PHASE: Parameter<&str> =
+    Parameter::new("phase", "all", "phases to run").one_of(|| PHASES.to_vec());
+const MAXMEMORY: Parameter<u64> = Parameter::new(
+    "maxmemory",
+    "50M",
+    "maxmemory in bytes, for servers with a cold store",
+)
+.within(1e6, 1e13)
+.with_role(Role::Data);
+const PASSES: Parameter<usize> =
+    Parameter::new("passes", "3", "repetitions of the phases hot and cold")
+        .within(1.0, 1e3)
+        .with_role(Role::Setting);
+const DEPTH: Parameter<usize> = Parameter::new("depth", "16", "queue depth of cold reads")
+    .within(1.0, 1e3)
+    .with_role(Role::Setting);
+const REPLACEMENTS: Parameter<u32> =
+    Parameter::new("replacements", "2", "SETs per key in the phase replace")
+        .within(1.0, 1e3)
+        .with_role(Role::Setting);
+const RATE: Parameter<u32> =
+    Parameter::new("rate", "20k", "requests per second in the soak").with_role(Role::Setting);
+const SOAK_TIME: Parameter<Duration> = Parameter::new("duration", "5", "seconds of the soak")
+    .within(0.1, 1e7)
+    .with_role(Role::Setting);
 
 /// The phases, in the order in which they run. This order needs the least space on the disk. Only the last phase
 /// changes the values of the keys.
 const PHASES: [&str; 8] = [
     "fill", "hot", "cold", "resync", "snapshot", "restart", "replace", "soak",
 ];
-
-const fn setting(name: &'static str, default: &'static str, help: &'static str) -> Parameter {
-    Parameter::integer(name, default, help).with_role(Role::Setting)
-}
 
 /// Runs all phases on each filled server, and relates the reads to those without a store.
 fn measure(round: &mut Round) -> Result<()> {
@@ -69,13 +88,13 @@ fn measure(round: &mut Round) -> Result<()> {
         measure_phase(trial, filled, &mut disk, row)
     })?;
 
-    for (detail, label) in [
+    for (name, metric) in [
         ("CPU vs cold=none", reads::HOT_CPU),
         ("p99.9 vs cold=none", reads::TAIL),
     ] {
-        round.derive_detail(detail, |row, all| {
+        round.derive(Metric::detail(name, Unit::Number), |row, all| {
             let median = |system: &str| {
-                let values = values_beside(row, all, label, |one| one.system == system);
+                let values = values_beside(row, all, metric, |one| one.system == system);
                 let values: Vec<f64> = values.collect();
                 (!values.is_empty()).then(|| Stats::of(values).median)
             };
@@ -89,8 +108,8 @@ fn measure(round: &mut Round) -> Result<()> {
 /// Sorts the chosen phases, and repeats the short ones. The servers take turns in each pass, so that a change of the
 /// machine's speed affects all of them. The tables show passes like rounds.
 fn order_phases(round: &mut Round) {
-    let passes = round.scenarios()[0].usize_of("passes");
-    let chosen = values_of(&round.params, "phase");
+    let passes = round.scenarios()[0].get(PASSES);
+    let chosen = values_of(&round.params, PHASE.name);
     let mut ordered = Vec::new();
     for phase in PHASES.map(str::to_owned) {
         let is_short = phase == "hot" || phase == "cold";
@@ -98,7 +117,7 @@ fn order_phases(round: &mut Round) {
             ordered.extend(vec![phase; if is_short { passes } else { 1 }]);
         }
     }
-    round.set_values("phase", ordered);
+    round.set_values(PHASE.name, ordered);
 }
 
 /// Runs the scenario's phase. A server without a store takes part only in `hot`, `cold` and `soak`.
@@ -108,7 +127,7 @@ fn measure_phase(
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let phase = trial.scenario.text_of("phase");
+    let phase = trial.get(PHASE);
     // Each pass needs new random keys, because the keys that earlier passes have read are hot now.
     filled.phases += 1;
     let seed = trial.seed.wrapping_add(filled.phases << 40);

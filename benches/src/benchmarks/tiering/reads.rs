@@ -9,21 +9,48 @@ use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::DEPTH;
 use super::dataset::tiered;
 use super::disk::Disk;
+use crate::benchmarks::common::{KEYS, SECONDS};
 use crate::load::{
     Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Samples, Worker,
     key_name,
 };
 use crate::measure::Percentiles;
 use crate::parameters::rounded_down;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::Server;
 
 /// The names of the metrics that are also compared with the server without a store.
-pub(super) const HOT_CPU: &str = "server CPU time per hot GET, us";
-pub(super) const TAIL: &str = "hot GET p99.9 latency under cold load, us";
+pub(super) const HOT_CPU: Metric =
+    Metric::lower_is_better("server CPU time per hot GET", Unit::Micros);
+pub(super) const TAIL: Metric =
+    Metric::lower_is_better("hot GET p99.9 latency under cold load", Unit::Micros);
+const FETCHED: Metric = Metric::detail("fetched", Unit::Percent);
+const SINGLE_P50: Metric =
+    Metric::lower_is_better("cold GET p50 latency with one client", Unit::Micros);
+const DISK_SINGLE_P50: Metric = Metric::detail("disk QD1 p50", Unit::Micros);
+const SHARE_OF_DISK: Metric =
+    Metric::higher_is_better("cold GET throughput / raw disk IOPS", Unit::Number);
+const COLD_GETS: Metric = Metric::detail("cold GETs/s", Unit::PerSecond);
+const DISK_IOPS: Metric = Metric::detail("disk IOPS", Unit::PerSecond);
+const COLD_P50: Metric = Metric::detail("cold p50", Unit::Micros);
+const DISK_P50: Metric = Metric::detail("disk p50", Unit::Micros);
+const COLD_CPU: Metric = Metric::detail("cold CPU", Unit::Micros);
+const READ_PER_FETCH: Metric =
+    Metric::detail("read per fetch", Unit::Bytes).labeled("read B/fetch");
+const PIPELINED_SHARE: Metric = Metric::higher_is_better(
+    "pipelined cold GET throughput / raw disk IOPS",
+    Unit::Number,
+);
+const PIPELINED_GETS: Metric = Metric::detail("pipelined GETs/s", Unit::PerSecond);
+const PIPELINED_CPU: Metric = Metric::detail("pipelined CPU", Unit::Micros);
+const LOADED_MAX: Metric = Metric::highest("loaded max", Unit::Millis);
+const BACKGROUND_GETS: Metric = Metric::detail("background GETs/s", Unit::PerSecond);
+const UNLOADED_P999: Metric = Metric::detail("unloaded p99.9", Unit::Micros);
+const UNLOADED_MAX: Metric = Metric::highest("unloaded max", Unit::Millis);
 
 /// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
 pub(super) const HOT_FRACTION: u32 = 50;
@@ -47,13 +74,13 @@ const PAUSE: Duration = Duration::from_micros(50);
 
 /// Measures the CPU time of GETs of hot values.
 pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys") / HOT_FRACTION;
+    let keys = trial.get(KEYS) / HOT_FRACTION;
     let mut client = server.client()?;
     make_hot(&mut client, keys)?;
     let gets = gets(keys, HOT_PIPELINE, trial.seed)?;
     let run = read(trial, server, gets, HOT_CLIENTS)?;
-    row.lower_is_better(HOT_CPU, run.cpu_us);
-    row.detail("fetched %", 100.0 * run.fetched);
+    row.put(HOT_CPU, run.cpu_us);
+    row.put(FETCHED, 100.0 * run.fetched);
     Ok(())
 }
 
@@ -65,8 +92,8 @@ pub(super) fn cold(
     disk: &mut Disk,
     row: &mut Row,
 ) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys");
-    let depth = trial.scenario.usize_of("depth");
+    let keys = trial.get(KEYS);
+    let depth = trial.get(DEPTH);
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
     let half_of_disk_rate = disk.reads_per_second(trial)? / 2.0;
@@ -82,29 +109,26 @@ pub(super) fn cold(
 
     let (raw, run, _) = compare(1, 1)?;
     let single = run.outcome.latencies.percentiles();
-    row.lower_is_better("cold GET p50 latency with one client, us", single.p50);
-    row.detail("disk QD1 p50 us", raw.median);
+    row.put(SINGLE_P50, single.p50);
+    row.put(DISK_SINGLE_P50, raw.median);
 
     let (raw, run, fetched) = compare(depth, 1)?;
     let per_second = fetched * run.outcome.per_second();
     let share = per_second / raw.per_second;
-    row.higher_is_better("cold GET throughput / raw disk IOPS", share);
-    row.detail("cold GETs/s", per_second);
-    row.detail("disk IOPS", raw.per_second);
-    row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
-    row.detail("disk p50 us", raw.median);
-    row.detail("cold CPU us", run.cpu_us);
-    row.detail("fetched %", has_store.then_some(100.0 * fetched));
-    row.detail("read B/fetch", run.read_bytes / fetched);
+    row.put(SHARE_OF_DISK, share);
+    row.put(COLD_GETS, per_second);
+    row.put(DISK_IOPS, raw.per_second);
+    row.put(COLD_P50, run.outcome.latencies.percentiles().p50);
+    row.put(DISK_P50, raw.median);
+    row.put(COLD_CPU, run.cpu_us);
+    row.put(FETCHED, has_store.then_some(100.0 * fetched));
+    row.put(READ_PER_FETCH, run.read_bytes / fetched);
 
     let (raw, run, fetched) = compare(depth, COLD_PIPELINE)?;
     let per_second = fetched * run.outcome.per_second();
-    row.higher_is_better(
-        "pipelined cold GET throughput / raw disk IOPS",
-        per_second / raw.per_second,
-    );
-    row.detail("pipelined GETs/s", per_second);
-    row.detail("pipelined CPU us", run.cpu_us);
+    row.put(PIPELINED_SHARE, per_second / raw.per_second);
+    row.put(PIPELINED_GETS, per_second);
+    row.put(PIPELINED_CPU, run.cpu_us);
 
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let alone = hot_latency(trial, server.addr, None)?;
@@ -118,11 +142,11 @@ pub(super) fn cold(
     load.finish()?.ensure_found()?;
     let beside = beside?;
 
-    row.lower_is_better(TAIL, beside.p999);
-    row.highest("loaded max ms", beside.max / 1e3);
-    row.detail("background GETs/s", half_of_disk_rate);
-    row.detail("unloaded p99.9 us", alone.p999);
-    row.highest("unloaded max ms", alone.max / 1e3);
+    row.put(TAIL, beside.p999);
+    row.put(LOADED_MAX, beside.max / 1e3);
+    row.put(BACKGROUND_GETS, half_of_disk_rate);
+    row.put(UNLOADED_P999, alone.p999);
+    row.put(UNLOADED_MAX, alone.max / 1e3);
     Ok(())
 }
 
@@ -157,7 +181,7 @@ fn hot_latency(
         pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
     };
     let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
-    thread::sleep(trial.scenario.duration_of("seconds"));
+    thread::sleep(trial.get(SECONDS));
     load.into_iter().for_each(Worker::ask_to_stop);
     readers.iter().for_each(Worker::ask_to_stop);
     let samples = Samples::of(readers)?;
@@ -192,7 +216,7 @@ fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Re
     let read_bytes = || process.fields_of("io")?.integer("read_bytes");
     let mut generator = Generator::connect(server.addr, clients, gets)?;
     let before = (fetches(&mut client), read_bytes()?);
-    let limit = Limit::Time(trial.scenario.duration_of("seconds"));
+    let limit = Limit::Time(trial.get(SECONDS));
     let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
     outcome.counts.ensure_found()?;
     let requests = outcome.requests as f64;

@@ -16,13 +16,24 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set};
 use super::reads::{HOT_FRACTION, WATCHED_KEYS, make_hot, start_hot_reader};
+use super::{RATE, SOAK_TIME};
+use crate::benchmarks::common::{BYTES, KEYS};
 use crate::load::{Client, Worker, key_name};
 use crate::measure::Latencies;
 use crate::plugins;
-use crate::record::{Plot, Row};
+use crate::record::{Metric, Plot, Row, Unit};
 use crate::report::print_text;
 use crate::round::Trial;
 use crate::server::{Kind, Server, System};
+
+const CHECKED_REPLIES: Metric = Metric::total("checked replies", Unit::Number);
+const SOAK_REQUESTS: Metric = Metric::detail("soak requests/s", Unit::PerSecond);
+const HOT_MAX: Metric = Metric::lower_is_better("max hot GET latency in the soak", Unit::Millis);
+const CONTROL_MAX: Metric = Metric::highest("control max", Unit::Millis);
+const PEAK_MEMORY: Metric =
+    Metric::lower_is_better("peak memory in the soak / maxmemory", Unit::Number);
+const PEAK_ON_DISK: Metric =
+    Metric::highest("peak on disk", Unit::Gigabytes).labeled("peak GB on disk");
 
 /// The connections of the mix, and the requests that each sends together.
 const CONNECTIONS: u32 = 8;
@@ -62,9 +73,9 @@ pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()
 
     mixes.iter().for_each(Worker::ask_to_stop);
     let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
-    row.total("checked replies", checked as f64);
+    row.put(CHECKED_REPLIES, checked as f64);
     let seconds = begin.elapsed().as_secs_f64();
-    row.detail("soak requests/s", checked as f64 / seconds);
+    row.put(SOAK_REQUESTS, checked as f64 / seconds);
     watched
 }
 
@@ -77,7 +88,7 @@ fn watch(
     row: &mut Row,
 ) -> Result<()> {
     let process = server.process;
-    let period = trial.scenario.duration_of("duration") / PERIODS;
+    let period = trial.get(SOAK_TIME) / PERIODS;
 
     let start_readers = || {
         let reader = start_hot_reader(server.addr, trial.seed)?;
@@ -126,13 +137,13 @@ fn watch(
 fn report(points: &[(f64, [f64; 4])], [hot, control]: &[Latencies; 2], row: &mut Row) {
     let values = |chart: usize| points.iter().map(move |(at, values)| (*at, values[chart]));
     let most = |chart| values(chart).map(|point| point.1).fold(0.0, f64::max);
-    row.lower_is_better("max hot GET latency in the soak, ms", most(0));
-    row.highest("control max ms", most(1));
-    row.lower_is_better("peak memory in the soak / maxmemory", most(2));
-    row.highest("peak GB on disk", most(3));
+    row.put(HOT_MAX, most(0));
+    row.put(CONTROL_MAX, most(1));
+    row.put(PEAK_MEMORY, most(2));
+    row.put(PEAK_ON_DISK, most(3));
     for (name, samples) in [("hot", hot), ("control", control)] {
-        row.total(
-            &format!("{name} GETs >= 20 ms"),
+        row.put(
+            Metric::total(format!("{name} GETs >= 20 ms"), Unit::Number),
             samples.at_least(SLOW) as f64,
         );
     }
@@ -155,15 +166,14 @@ struct Mix {
 impl Mix {
     /// Starts the connection with this index. Its result is the number of checked replies.
     fn start(trial: Trial<'_>, addr: SocketAddr, index: u32) -> Result<Worker<u64>> {
-        let count = (trial.scenario.u32_of("keys") - WATCHED_KEYS) / CONNECTIONS;
+        let count = (trial.get(KEYS) - WATCHED_KEYS) / CONNECTIONS;
         let mix = Self {
             first_key: WATCHED_KEYS + index,
             keys: vec![(0, true); count as usize],
-            bytes: trial.scenario.usize_of("bytes"),
+            bytes: trial.get(BYTES),
             rng: SmallRng::seed_from_u64(trial.seed ^ u64::from(index) << 32),
         };
-        let interval =
-            Duration::from_secs(1) * CONNECTIONS * PIPELINE / trial.scenario.u32_of("rate");
+        let interval = Duration::from_secs(1) * CONNECTIONS * PIPELINE / trial.get(RATE);
         let client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| mix.run(client, interval, stop)))
     }

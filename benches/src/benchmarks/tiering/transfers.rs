@@ -7,9 +7,23 @@ use anyhow::{Context as _, Result};
 use super::dataset::{Filled, check, peak_during, put_peak, system, value_bytes};
 use super::disk::Disk;
 use crate::load::wait_until;
-use crate::record::Row;
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::{Server, save};
+
+const RESYNC_TIME: Metric =
+    Metric::lower_is_better("full resync time with cold values", Unit::Seconds);
+const DISKLESS_BANDWIDTH: Metric = Metric::higher_is_better(
+    "diskless snapshot bandwidth / sequential read bandwidth",
+    Unit::Number,
+);
+const SAVE_BANDWIDTH: Metric =
+    Metric::higher_is_better("BGSAVE bandwidth / sequential read bandwidth", Unit::Number);
+const SAVE_VS_COPY: Metric = Metric::detail("BGSAVE / file copy", Unit::Number);
+const SNAPSHOT_TIME: Metric = Metric::detail("snapshot", Unit::Seconds);
+const DISK_BANDWIDTH: Metric = Metric::detail("disk", Unit::MegabytesPerSecond);
+const COPY_BANDWIDTH: Metric = Metric::detail("file copy", Unit::MegabytesPerSecond);
+const SHUTDOWN_TIME: Metric = Metric::detail("shutdown", Unit::Seconds);
 
 /// How long a full resync may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -28,10 +42,7 @@ pub(super) fn resync(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Resul
             let otherwise = "the replica does not have all keys";
             wait_until(TRANSFER_TIMEOUT, otherwise, || client.has_primary())
         })?;
-        row.lower_is_better(
-            "full resync time with cold values, s",
-            begin.elapsed().as_secs_f64(),
-        );
+        row.put(RESYNC_TIME, begin.elapsed().as_secs_f64());
 
         let replica_peak = replica.process.peak_resident_bytes()?;
         for (role, peak) in [("primary", peak), ("replica", replica_peak)] {
@@ -54,10 +65,7 @@ pub(super) fn snapshot(
     let begin = Instant::now();
     server.client()?.discard_snapshot()?;
     let speed = value_bytes(trial) / begin.elapsed().as_secs_f64();
-    row.higher_is_better(
-        "diskless snapshot bandwidth / sequential read bandwidth",
-        speed / raw.read,
-    );
+    row.put(DISKLESS_BANDWIDTH, speed / raw.read);
 
     wait_until(TRANSFER_TIMEOUT, "the sent snapshot does not end", || {
         let info = client.info("persistence")?;
@@ -70,15 +78,12 @@ pub(super) fn snapshot(
         Ok(begin.elapsed().as_secs_f64())
     })?;
     let speed = value_bytes(trial) / took;
-    row.higher_is_better(
-        "BGSAVE bandwidth / sequential read bandwidth",
-        speed / raw.read,
-    );
-    row.detail("BGSAVE / file copy", speed / raw.copy);
+    row.put(SAVE_BANDWIDTH, speed / raw.read);
+    row.put(SAVE_VS_COPY, speed / raw.copy);
     put_peak(trial, row, "in a snapshot", peak);
-    row.detail("snapshot s", took);
-    row.detail("disk MB/s", raw.read / 1e6);
-    row.detail("file copy MB/s", raw.copy / 1e6);
+    row.put(SNAPSHOT_TIME, took);
+    row.put(DISK_BANDWIDTH, raw.read / 1e6);
+    row.put(COPY_BANDWIDTH, raw.copy / 1e6);
     Ok(())
 }
 
@@ -88,8 +93,8 @@ pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> R
         let core = trial.testbed.pinning.server;
         let server = trial.testbed.start_in(&system(trial), directory, core)?;
         let peak = server.process.peak_resident_bytes()?;
-        let label = format!("recovery time after {after}, s");
-        row.lower_is_better(&label, server.ready_after.as_secs_f64());
+        let time = Metric::lower_is_better(format!("recovery time after {after}"), Unit::Seconds);
+        row.put(time, server.ready_after.as_secs_f64());
         put_peak(trial, row, &format!("of a start after {after}"), peak);
         check(trial, &server).with_context(|| format!("after {after}"))?;
         anyhow::Ok(server)
@@ -101,6 +106,6 @@ pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> R
     let shutdown = begin.elapsed();
     let directory = start(directory, "a shutdown")?.crash();
     filled.server = Some(start(directory, "kill -9")?);
-    row.detail("shutdown s", shutdown.as_secs_f64());
+    row.put(SHUTDOWN_TIME, shutdown.as_secs_f64());
     Ok(())
 }

@@ -4,15 +4,25 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::REPLACEMENTS;
 use super::dataset::{
     FOLDER, Fill, check, maxmemory, memory_without_buffers, peak_during, put_peak, tiered,
     write_set,
 };
-use crate::benchmarks::common::growth_of_each;
+use crate::benchmarks::common::{BYTES, KEYS, growth_of_each};
 use crate::load::{Client, Distribution, KeyStream, wait_until};
-use crate::record::{Plot, Row};
+use crate::record::{Metric, Plot, Row, Unit};
 use crate::round::Trial;
 use crate::server::Server;
+
+const FILL_SETS: Metric = Metric::detail("fill SETs/s", Unit::PerSecond);
+const PER_COLD_KEY: Metric = Metric::lower_is_better("memory per cold key", Unit::Bytes);
+const REPLACE_SETS: Metric = Metric::detail("replace SETs/s", Unit::PerSecond);
+const WRITE_AMPLIFICATION: Metric = Metric::lower_is_better("write amplification", Unit::Number);
+const WARM_UP_AMPLIFICATION: Metric =
+    Metric::detail("write amplification in warm-up", Unit::Number);
+const SPACE_AMPLIFICATION: Metric =
+    Metric::lower_is_better("peak space amplification", Unit::Number);
 
 /// How long a server may take to spill all its values.
 const SPILL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -22,10 +32,10 @@ const READINGS: u32 = 20;
 
 /// Reports how the server was filled. Then makes all values cold, and measures the memory that is still in use.
 pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys");
+    let keys = trial.get(KEYS);
     let mut client = server.client()?;
     put_peak(trial, row, "while filling", fill.peak);
-    row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
+    row.put(FILL_SETS, f64::from(keys) / fill.took.as_secs_f64());
     client.configure("maxmemory", "1")?;
     wait_until(SPILL_TIMEOUT, "some values are still hot", || {
         // A few keys may stay hot: the eviction policy does not track a key that collides with another key, and
@@ -33,15 +43,15 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
         Ok(tiered(&mut client, "hot_entries")? <= u64::from(keys / 100_000))
     })?;
     let each = growth_of_each(fill.empty, memory_without_buffers(&mut client), keys);
-    row.lower_is_better("memory per cold key, bytes", each);
+    row.put(PER_COLD_KEY, each);
     client.configure("maxmemory", &maxmemory(trial))
 }
 
 /// Replaces random values. The first half of the SETs brings the store into a steady state, and the second is measured.
 pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let keys = trial.scenario.u32_of("keys");
-    let bytes = trial.scenario.usize_of("bytes");
-    let half = trial.scenario.u32_of("replacements") * READINGS / 2;
+    let keys = trial.get(KEYS);
+    let bytes = trial.get(BYTES);
+    let half = trial.get(REPLACEMENTS) * READINGS / 2;
     let process = server.process;
     let mut client = server.client()?;
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
@@ -75,16 +85,16 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     let begin = Instant::now();
     let (after, peak) = peak_during(process, || run_half(&mut client))?;
     let sets = f64::from(half) * f64::from(keys / READINGS);
-    row.detail("replace SETs/s", sets / begin.elapsed().as_secs_f64());
+    row.put(REPLACE_SETS, sets / begin.elapsed().as_secs_f64());
     put_peak(trial, row, "while replacing", peak);
 
     let steady = space[half as usize..].iter().map(|point| point.1);
     let peak_space = steady.fold(0.0, f64::max);
     if peak_space > 0.0 {
         let written = per_byte(before, after);
-        row.lower_is_better("write amplification", written);
-        row.detail("write amplification in warm-up", per_byte(start, before));
-        row.lower_is_better("peak space amplification", peak_space);
+        row.put(WRITE_AMPLIFICATION, written);
+        row.put(WARM_UP_AMPLIFICATION, per_byte(start, before));
+        row.put(SPACE_AMPLIFICATION, peak_space);
         let x = "SETs per key";
         let y = "space amplification";
         let plot = Plot::new("space under random overwrites", x, y);

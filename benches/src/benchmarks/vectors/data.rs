@@ -7,6 +7,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::file::VectorFile;
+use super::{DATA, DIMENSION, DISTANCE, KEYS, QUERY_FILE};
 use crate::parameters::Scenario;
 
 /// The values of `data` that are no files.
@@ -34,14 +35,14 @@ pub(super) struct Data {
 impl Data {
     /// Makes or reads the vectors that the parameters describe.
     pub(super) fn of(scenario: &Scenario, seed: u64) -> Result<Self> {
-        let metric = match scenario.text_of("metric") {
+        let metric = match scenario.get(DISTANCE) {
             "l2" => Metric::L2,
             "ip" => Metric::InnerProduct,
             _ => Metric::Cosine,
         };
         let mut rng = SmallRng::seed_from_u64(seed);
-        let keys = scenario.usize_of("keys");
-        let mut vectors = if GENERATED.contains(&scenario.text_of("data")) {
+        let keys = scenario.get(KEYS) as usize;
+        let mut vectors = if GENERATED.contains(&scenario.get(DATA)) {
             generate(scenario, metric, keys + QUERIES, &mut rng)?
         } else {
             read(scenario, metric, &mut rng)?
@@ -103,9 +104,9 @@ fn read(scenario: &Scenario, metric: Metric, rng: &mut SmallRng) -> Result<Vecto
         Ok(vectors)
     };
 
-    let keys = scenario.usize_of("keys");
-    let file = VectorFile::open(scenario.text_of("data"))?;
-    let Some(path) = scenario.given("queries") else {
+    let keys = scenario.get(KEYS) as usize;
+    let file = VectorFile::open(scenario.get(DATA))?;
+    let Some(path) = scenario.get(QUERY_FILE) else {
         return draw(&file, keys + held_out(&file));
     };
 
@@ -127,10 +128,10 @@ fn generate(
     count: usize,
     rng: &mut SmallRng,
 ) -> Result<Vectors> {
-    let dimension = scenario.usize_of("dimension");
+    let dimension = scenario.get(DIMENSION);
     // The sum of twelve uniform numbers is nearly normal.
     let normal = |rng: &mut SmallRng| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
-    let centres: Vec<f32> = match scenario.text_of("data") {
+    let centres: Vec<f32> = match scenario.get(DATA) {
         "random" => vec![0.0; CENTRES * dimension],
         _ => (0..CENTRES * dimension).map(|_| normal(rng)).collect(),
     };

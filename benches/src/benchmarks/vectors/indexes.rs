@@ -9,7 +9,7 @@ use dovetail_seam::index::{
 };
 
 use super::data::{Data, NEAREST, bytes_of};
-use super::{Built, EF_CONSTRUCTION, LINKS, sweep};
+use super::{Built, DIMENSION, EF_CONSTRUCTION, INDEX, LINKS, sweep};
 use crate::Backends;
 use crate::measure::{Process, timed};
 use crate::parameters::values_of;
@@ -57,7 +57,7 @@ pub(super) fn replace_servers(round: &mut Round) -> Result<()> {
             System::new(name, Kind::Dovetail(name.clone()), [])
         }
     };
-    let names = values_of(&round.params, "index");
+    let names = values_of(&round.params, INDEX.name);
     round.systems = names.iter().map(system).collect();
 
     let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
@@ -96,9 +96,9 @@ pub(super) fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()
 }
 
 fn settings(trial: Trial<'_>, data: &Data) -> VectorSettings {
-    let dimension = trial.scenario.usize_of("dimension");
+    let dimension = trial.get(DIMENSION);
     VectorSettings {
-        links: trial.scenario.usize_of(LINKS),
+        links: trial.get(LINKS) as usize,
         ef_construction: EF_CONSTRUCTION,
         ef_runtime: NEAREST,
         ..VectorSettings::new(Component::Float32, dimension, data.metric)
@@ -160,7 +160,7 @@ mod tests {
                 };
                 let mut row = Row::new(&scenario, trial.system);
                 measure(trial, &data, &mut row).unwrap();
-                assert!(row.value_of("max recall") > Some(0.95), "{row:?}");
+                assert!(row.get(super::super::MAX_RECALL) > Some(0.95), "{row:?}");
             }
         }
     }

@@ -15,9 +15,9 @@ use anyhow::{Context as _, Result, ensure};
 use self::data::{Data, GENERATED, held_out};
 use self::file::{MAX_DIMENSION, VectorFile};
 use super::common::CORES;
-use crate::parameters::{Parameter, Role, Scenario, number, values_of};
+use crate::parameters::{Only, Parameter, Role, Scenario, parameters, values_of};
 use crate::plugins;
-use crate::record::{Plot, Row};
+use crate::record::{Metric, Plot, Row, Unit};
 use crate::round::{Benchmark, Round};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
@@ -25,73 +25,93 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Vector search (KNN): recall, CPU time and memory",
     text: "10-nearest-neighbour queries. HNSW graphs are built with EF_CONSTRUCTION 200. The curves have a measured point \
         for each EF; the CPU time at the target recall is interpolated between two of them.",
-    params: &[
-        Parameter::text(
-            "type",
-            "q8",
-            "in servers: a vector set, or FT.SEARCH over hashes",
-        )
-        .one_of(|| servers::TYPES.into()),
-        Parameter::text("index", "", "instead of servers: indexes in this process")
-            .one_of(|| {
-                let types = indexes::index_types(plugins::backends());
-                types.map(|index_type| index_type.name).collect()
-            })
-            .with_role(Role::List)
-            .instead_of("type"),
-        Parameter::text(
-            "data",
-            "clustered",
-            "clustered, random, or a file: .fvecs, .bvecs, .npy",
-        )
-        .with_role(Role::Data),
-        Parameter::text(
-            "queries",
-            "",
-            "a file with queries; otherwise rows of the data are held out",
-        )
-        .with_role(Role::Data),
-        Parameter::text("metric", "cosine", "the distance")
-            .one_of(|| vec!["cosine", "l2", "ip"])
-            .with_role(Role::Data),
-        KEYS,
-        DIMENSION,
-        Parameter::integer(LINKS, "16", "neighbours per node of an HNSW graph").within(4.0, 128.0),
-        Parameter::text(
-            "recall",
-            "0.95",
-            "target recall@10, at which CPU times are compared",
-        )
-        .within(0.01, 1.0)
-        .with_role(Role::Setting),
+    params: parameters![
+        TYPE,
+        INDEX,
+        DATA,
+        QUERY_FILE,
+        DISTANCE,
+        // A file decides these two, unless they are given.
+        KEYS.with_default(""),
+        DIMENSION.with_default(""),
+        LINKS.unless(TYPE, &["ft-flat"]),
+        TARGET_RECALL,
         CORES,
     ],
-    has_servers: true,
     rounds: 1,
     measure: round,
+    uses_servers: Only::Without(INDEX.name),
+    need: |params, param, _| {
+        let has_graph = Only::Unless(INDEX.name, &["flat"]);
+        has_graph.need(params).filter(|_| param == LINKS.name)
+    },
+    ..Benchmark::DEFAULT
 };
 
-const KEYS: Parameter = Parameter::integer("keys", "", "number of vectors: 100k, or all of a file")
-    .within(100.0, 1e8)
-    .with_role(Role::Data);
-const DIMENSION: Parameter = Parameter::integer(
-    "dimension",
+const TYPE: Parameter<&str> = Parameter::new(
+    "type",
+    "q8",
+    "in servers: a vector set, or FT.SEARCH over hashes",
+)
+.one_of(|| servers::TYPES.into());
+const INDEX: Parameter<&str> =
+    Parameter::list("index", "", "instead of servers: indexes in this process")
+        .one_of(|| {
+            let types = indexes::index_types(plugins::backends());
+            types.map(|index_type| index_type.name).collect()
+        })
+        .instead_of(TYPE);
+const DATA: Parameter<&str> = Parameter::new(
+    "data",
+    "clustered",
+    "clustered, random, or a file: .fvecs, .bvecs, .npy",
+)
+.with_role(Role::Data);
+const QUERY_FILE: Parameter<Option<&str>> = Parameter::new(
+    "queries",
     "",
+    "a file with queries; otherwise rows of the data are held out",
+)
+.with_role(Role::Data);
+const DISTANCE: Parameter<&str> = Parameter::new("metric", "cosine", "the distance")
+    .one_of(|| vec!["cosine", "l2", "ip"])
+    .with_role(Role::Data);
+const LINKS: Parameter<u32> =
+    Parameter::new("M", "16", "neighbours per node of an HNSW graph").within(4.0, 128.0);
+const TARGET_RECALL: Parameter<f64> = Parameter::new(
+    "recall",
+    "0.95",
+    "target recall@10, at which CPU times are compared",
+)
+.within(0.01, 1.0)
+.with_role(Role::Setting);
+
+const KEYS: Parameter<u32> =
+    Parameter::new("keys", "100k", "number of vectors: 100k, or all of a file")
+        .within(100.0, 1e8)
+        .with_role(Role::Data);
+const DIMENSION: Parameter<usize> = Parameter::new(
+    "dimension",
+    "100",
     "dimensions per vector: 100, or those of a file",
 )
 .within(2.0, MAX_DIMENSION as f64)
 .with_role(Role::Data);
-const LINKS: &str = "M";
-const MEMORY: &str = "memory per vector, bytes";
+const MEMORY: Metric = Metric::lower_is_better("memory per vector", Unit::Bytes);
 const RECALL: &str = "recall@10, %";
-const FIRST_RECALL: &str = "recall at EF 10";
+const FIRST_RECALL: Metric = Metric::detail("recall at EF 10", Unit::Number);
+const INSERT_CPU: Metric = Metric::lower_is_better("CPU time per insert", Unit::Micros);
+const QUERY_CPU: Metric =
+    Metric::lower_is_better("CPU time per query at the target recall", Unit::Micros);
+const MAX_RECALL: Metric = Metric::detail("max recall", Unit::Number);
+const QUERY_COUNT: Metric = Metric::detail("queries", Unit::Number);
 const EF_CONSTRUCTION: usize = 200;
 const EFS: [u32; 10] = [10, 14, 20, 30, 50, 100, 200, 400, 800, 1600];
 
 /// Measures either servers, or indexes in this process if the parameter `index` is given.
 fn round(round: &mut Round) -> Result<()> {
     complete_sizes(round)?;
-    let is_in_process = !values_of(&round.params, "index").is_empty();
+    let is_in_process = !values_of(&round.params, INDEX.name).is_empty();
     if is_in_process {
         indexes::replace_servers(round)?;
     }
@@ -101,7 +121,7 @@ fn round(round: &mut Round) -> Result<()> {
     round.measure_each(|trial, row| {
         let of_data = trial
             .scenario
-            .only(|param| param != LINKS && param != "type");
+            .only(|param| param != LINKS.name && param != TYPE.name);
         let data = match kept.take().filter(|(earlier, _)| *earlier == of_data) {
             Some((_, data)) => data,
             None => Data::of(&of_data, trial.seed)?,
@@ -115,7 +135,7 @@ fn round(round: &mut Round) -> Result<()> {
         server.watched(|server| servers::measure(trial.scenario, server, data, row))
     })?;
 
-    if values_of(&round.params, LINKS).len() > 1 {
+    if values_of(&round.params, LINKS.name).len() > 1 {
         round.results.rows.iter_mut().for_each(draw_memory);
     }
     Ok(())
@@ -123,36 +143,37 @@ fn round(round: &mut Round) -> Result<()> {
 
 /// Gives `keys` and `dimension` their values, so that the results state the sizes that were really used.
 fn complete_sizes(round: &mut Round) -> Result<()> {
-    let given = |param| values_of(&round.params, param);
-    let is_file = |name: &&String| !GENERATED.contains(&name.as_str());
-    let has_queries = !given("queries").is_empty();
-    let (keys, dimension) = match given("data").iter().find(is_file) {
+    let data = DATA.all_in(&round.params);
+    let has_queries = QUERY_FILE.first_in(&round.params).is_some();
+    let (keys, dimension) = match data.iter().find(|name| !GENERATED.contains(name)) {
         None => {
             ensure!(!has_queries, "queries=FILE needs data=FILE");
             (100_000, 100)
         }
         Some(path) => {
-            ensure!(
-                given("data").len() == 1,
-                "a file must be the only value of 'data'"
-            );
+            ensure!(data.len() == 1, "a file must be the only value of 'data'");
             let file = VectorFile::open(path)?;
             let rows = file.rows - if has_queries { 0 } else { held_out(&file) };
             let dimension = file.dimension();
-            let numbers = |param| given(param).iter().filter_map(|text| number(text));
+
             ensure!(
-                numbers("keys").all(|keys| keys <= rows as f64),
+                KEYS.all_in(&round.params)
+                    .iter()
+                    .all(|&keys| keys as usize <= rows),
                 "{path} has only {rows} vectors to insert"
             );
             ensure!(
-                numbers("dimension").all(|given| given == dimension as f64),
+                DIMENSION
+                    .all_in(&round.params)
+                    .iter()
+                    .all(|&given| given == dimension),
                 "{path} has {dimension} dimensions"
             );
             (rows, dimension)
         }
     };
 
-    for (param, value) in [(KEYS, keys), (DIMENSION, dimension)] {
+    for (param, value) in [(KEYS.untyped(), keys), (DIMENSION.untyped(), dimension)] {
         if values_of(&round.params, param.name).is_empty() {
             let values = param.checked(&[value.to_string()]);
             round.set_values(param.name, values.context("the size of the data")?);
@@ -179,9 +200,9 @@ fn sweep(
     row: &mut Row,
     mut search: impl FnMut(u32) -> Result<(Vec<Vec<usize>>, f64)>,
 ) -> Result<()> {
-    row.lower_is_better(MEMORY, built.bytes_per_vector);
+    row.put(MEMORY, built.bytes_per_vector);
     let insert_us = 1e6 * built.cpu_s / data.vectors.len() as f64;
-    row.lower_is_better("CPU time per insert, us", insert_us);
+    row.put(INSERT_CPU, insert_us);
 
     // Warm up, so that the first point does not pay for cold caches.
     search(EFS[0])?;
@@ -195,17 +216,17 @@ fn sweep(
         }
     }
 
-    let time = time_at(&points, scenario.number_of("recall"));
-    row.lower_is_better("CPU time per query at the target recall, us", time);
+    let time = time_at(&points, scenario.get(TARGET_RECALL));
+    row.put(QUERY_CPU, time);
     if time.is_none() {
         row.note("the target recall is not reached");
     }
-    row.detail(FIRST_RECALL, points[0].0);
-    row.detail(
-        "max recall",
+    row.put(FIRST_RECALL, points[0].0);
+    row.put(
+        MAX_RECALL,
         points.iter().map(|point| point.0).reduce(f64::max),
     );
-    row.detail("queries", data.queries.len() as f64);
+    row.put(QUERY_COUNT, data.queries.len() as f64);
 
     let mut plot = Plot::new(
         "CPU time against recall",
@@ -220,13 +241,13 @@ fn sweep(
 
 /// Adds the point of a row to a line that has one for each `M`.
 fn draw_memory(row: &mut Row) {
-    if let Some((recall, memory)) = row.value_of(FIRST_RECALL).zip(row.value_of(MEMORY)) {
+    if let Some((recall, memory)) = row.get(FIRST_RECALL).zip(row.get(MEMORY)) {
         let mut plot = Plot::new(
             "Memory against recall",
             &format!("{RECALL}, at EF 10"),
-            MEMORY,
+            &MEMORY.label(),
         );
-        plot.along = LINKS.to_owned();
+        plot.along = LINKS.name.to_owned();
         row.draw_curve(&plot, false, vec![(100.0 * recall, memory)]);
     }
 }

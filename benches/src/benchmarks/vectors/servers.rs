@@ -9,7 +9,7 @@ use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 
 use super::data::{Data, NEAREST, bytes_of};
-use super::{Built, EF_CONSTRUCTION, LINKS, sweep};
+use super::{Built, DISTANCE, EF_CONSTRUCTION, KEYS, LINKS, TYPE, sweep};
 use crate::benchmarks::common::growth_of_each;
 use crate::load::{Client, texts};
 use crate::measure::Process;
@@ -33,8 +33,8 @@ pub(super) fn measure(
     data: &Data,
     row: &mut Row,
 ) -> Result<()> {
-    let keys = scenario.u32_of("keys");
-    let index = scenario.text_of("type");
+    let keys = scenario.get(KEYS);
+    let index = scenario.get(TYPE);
     let process = server.process;
     let mut client = server.client()?;
 
@@ -79,8 +79,8 @@ fn write_command<'a>(args: &'a str, vector: &[f32], out: &mut Vec<u8>) {
 
 /// Adds all vectors, each under its number.
 fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
-    let index = scenario.text_of("type");
-    let links = scenario.u32_of(LINKS);
+    let index = scenario.get(TYPE);
+    let links = scenario.get(LINKS);
     let is_search = matches!(index, HNSW | FLAT);
     if is_search {
         let algorithm = match index {
@@ -88,7 +88,7 @@ fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
             _ => format!("HNSW 10 M {links} EF_CONSTRUCTION {EF_CONSTRUCTION}"),
         };
         let dimension = data.vectors[0].len();
-        let metric = scenario.text_of("metric").to_uppercase();
+        let metric = scenario.get(DISTANCE).to_uppercase();
         let create = format!(
             "FT.CREATE index SCHEMA v VECTOR {algorithm} TYPE FLOAT32 DIM {dimension} DISTANCE_METRIC {metric}"
         );

@@ -2,30 +2,30 @@
 
 use super::ranking::cost_ratio;
 use crate::measure::Verdict;
-use crate::record::{Row, Section};
+use crate::record::{Metric, Row, Section};
 
 /// Among setups with the same guarantee, a change must save at least this percentage of some cost.
-pub(super) const WORTH_A_CHANGE_PERCENT: f64 = 10.0;
+pub(crate) const WORTH_A_CHANGE_PERCENT: f64 = 10.0;
 
-/// Whether `row` is certainly better than `other` in the metric `label`, and by enough to be worth a change.
-pub(super) fn saves_enough(row: &Row, other: &Row, label: &str) -> bool {
-    cost_ratio(row, other, label).is_some_and(|ratio| {
+/// Whether `row` is certainly better than `other` in `metric`, and by enough to be worth a change.
+pub(crate) fn saves_enough(row: &Row, other: &Row, metric: Metric) -> bool {
+    cost_ratio(row, other, metric).is_some_and(|ratio| {
         ratio.verdict() == Verdict::Ahead
             && 100.0 * (1.0 - ratio.estimate) >= WORTH_A_CHANGE_PERCENT
     })
 }
 
 #[derive(Debug)]
-pub(super) struct Baseline {
+pub(crate) struct Baseline {
     /// The name of its row.
     system: String,
     is_recorded: bool,
     /// Whether the timings may overrule it, or the usual choice for another need. They may not if the run was disturbed.
-    pub(super) allows_change: bool,
+    pub(crate) allows_change: bool,
 }
 
 impl Baseline {
-    pub(super) fn new(section: &Section, recorded: Option<String>, default: &str) -> Self {
+    pub(crate) fn new(section: &Section, recorded: Option<String>, default: &str) -> Self {
         Self {
             is_recorded: recorded.is_some(),
             system: recorded.unwrap_or_else(|| default.to_owned()),
@@ -33,12 +33,12 @@ impl Baseline {
         }
     }
 
-    pub(super) fn is(&self, row: &Row) -> bool {
+    pub(crate) fn is(&self, row: &Row) -> bool {
         row.system == self.system
     }
 
     /// Such as "rdb, the default".
-    pub(super) fn description(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         let role = if self.is_recorded {
             "your present setup"
         } else {
@@ -48,7 +48,7 @@ impl Baseline {
     }
 
     /// Such as "use quorum", or "keep async, the default".
-    pub(super) fn choose(&self, row: &Row) -> String {
+    pub(crate) fn choose(&self, row: &Row) -> String {
         if self.is(row) {
             format!("keep {}", self.description())
         } else {
@@ -57,7 +57,7 @@ impl Baseline {
     }
 
     /// The `name` of a system for a table, with a mark if it is this one.
-    pub(super) fn marked(&self, name: &str) -> String {
+    pub(crate) fn marked(&self, name: &str) -> String {
         match (name == self.system, self.is_recorded) {
             (false, _) => name.to_owned(),
             (true, true) => format!("{name} (present)"),
@@ -66,7 +66,7 @@ impl Baseline {
     }
 
     /// The sentences that say when a change is advised, and what the table cannot mark. `costs` are those that count.
-    pub(super) fn rule(&self, rows: &[Row], costs: &str) -> String {
+    pub(crate) fn rule(&self, rows: &[Row], costs: &str) -> String {
         let mut text = format!(
             "Among setups with the same guarantee, a change is advised only if it certainly saves {WORTH_A_CHANGE_PERCENT} % {costs}."
         );

@@ -5,52 +5,47 @@
 //! 3. an invalid row is not ranked; 4. each block of directives is a row of the table, and is complete.
 //! Not here: the other metrics, which the HTML page folds away.
 
-mod baseline;
-mod eviction;
+pub(crate) mod baseline;
 mod page;
-mod persistence;
-mod pollers;
-mod ranking;
-mod replication;
+pub(crate) mod ranking;
 
 use super::advice::wrapped;
 use super::bars::Group;
 use super::{INVALID, Table, thousands};
-use crate::benchmarks;
-use crate::benchmarks::replay::WORKLOAD;
-use crate::record::{Row, Section};
+
+use crate::record::{Metric, Row, Section};
 use crate::server::Kind;
 use crate::sweep;
 
-pub(super) struct Screen {
-    advice: Advice,
+pub(crate) struct Screen {
+    pub(crate) advice: Advice,
     /// The text above the table, which describes the load.
-    caption: String,
-    pub(super) table: Table,
+    pub(crate) caption: String,
+    pub(crate) table: Table,
     /// The paragraphs below the table, which explain its columns and its differences.
-    explanation: Vec<String>,
+    pub(crate) explanation: Vec<String>,
     /// The ratios with their intervals, for `--verbose` and the page.
-    intervals: Option<ranking::Intervals>,
+    pub(crate) intervals: Option<ranking::Intervals>,
     /// The figures that have decided, for the large chart of the page.
-    chart: Vec<Group>,
+    pub(crate) chart: Vec<Group>,
     /// What the charts over time show, as the end of a sentence.
-    course: &'static str,
+    pub(crate) course: &'static str,
     /// The rows, with the names that the screen gives them.
-    rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
 }
 
 #[derive(Debug, Default)]
-struct Advice {
+pub(crate) struct Advice {
     /// Each sentence or two about one choice begins a new line.
-    conclusion: Vec<String>,
+    pub(crate) conclusion: Vec<String>,
     /// A block of lines for a configuration file for each choice. A comment with the name of its row comes first.
-    directives: Vec<String>,
+    pub(crate) directives: Vec<String>,
     /// The systems that it recommends, beginning with the first choice.
-    choices: Vec<String>,
+    pub(crate) choices: Vec<String>,
 }
 
 impl Advice {
-    fn without_verdict(text: impl Into<String>) -> Self {
+    pub(crate) fn without_verdict(text: impl Into<String>) -> Self {
         Self {
             conclusion: vec![text.into()],
             ..Self::default()
@@ -58,7 +53,7 @@ impl Advice {
     }
 
     /// Adds a choice with all its `directives`, so that its block can be pasted without the others.
-    fn recommend(&mut self, name: &str, text: String, directives: Vec<String>) {
+    pub(crate) fn recommend(&mut self, name: &str, text: String, directives: Vec<String>) {
         self.conclusion.push(text);
         if self.choices.iter().any(|choice| choice == name) {
             return;
@@ -72,7 +67,7 @@ impl Advice {
     }
 
     /// Says what would happen if the directives were pasted into Redis.
-    fn warn_about_redis(&mut self) {
+    pub(crate) fn warn_about_redis(&mut self) {
         if self.directives.is_empty() {
             return;
         }
@@ -84,12 +79,12 @@ impl Advice {
         self.conclusion.push(text);
     }
 
-    fn is_choice(&self, row: &Row) -> bool {
+    pub(crate) fn is_choice(&self, row: &Row) -> bool {
         self.choices.contains(&row.system)
     }
 
     /// The row with which the others are compared: that of the first choice, or else the first.
-    fn reference<'a>(&self, rows: &'a [Row]) -> Option<&'a Row> {
+    pub(crate) fn reference<'a>(&self, rows: &'a [Row]) -> Option<&'a Row> {
         let chosen = rows
             .iter()
             .find(|row| Some(&row.system) == self.choices.first());
@@ -99,26 +94,12 @@ impl Advice {
 
 impl Screen {
     /// `None` for a section of another benchmark, or one that does not fit this form.
-    pub(super) fn of(section: &Section) -> Option<Self> {
-        let mut screen = match section.benchmark.as_str() {
-            benchmarks::persistence::NAME => persistence::screen(section),
-            benchmarks::eviction::NAME => eviction::screen(section),
-            benchmarks::pollers::NAME => pollers::screen(section),
-            benchmarks::replication::modes::NAME => replication::screen(section),
-            _ => None,
-        }?;
-
-        // Only Dovetail has this directive.
-        let may_be_redis = !section.recorded_directives.contains_key("poller");
-        let is_recording = |row: &Row| row.scenario.given(WORKLOAD.name).is_some();
-        if may_be_redis && section.rows.iter().any(is_recording) {
-            screen.advice.warn_about_redis();
-        }
-        Some(screen)
+    pub(crate) fn of(section: &Section) -> Option<Self> {
+        section.facts().screen?(section)
     }
 
     /// The text for the terminal, which ends with the `warnings`.
-    pub(super) fn text(&self, warnings: &[String], is_verbose: bool) -> String {
+    pub(crate) fn text(&self, warnings: &[String], is_verbose: bool) -> String {
         let lines =
             |texts: &[String]| Vec::from_iter(texts.iter().map(|text| wrapped(text))).join("\n");
         let directives = self
@@ -145,7 +126,7 @@ impl Screen {
 
 /// The rows of a section. A variant of Dovetail is named by its value of the compared `parameter`, and then by the settings
 /// that not all variants share: `io_uring io-uring-multishot=no`.
-fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
+pub(crate) fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
     let prefix = format!("{parameter}=");
     let is_variant = |row: &Row| matches!(row.kind, Kind::Dovetail(_));
     let tells_apart = |setting: &str| {
@@ -167,7 +148,7 @@ fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
 }
 
 /// The lines with which the system of `row` was started, for the directives `names` and those that the user has varied.
-fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
+pub(crate) fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
     let is_same = |other: &&Row| other.kind == row.kind && other.settings == row.settings;
     let mut same = section.rows.iter().filter(is_same);
     let Some(original) = same
@@ -196,7 +177,7 @@ fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
 }
 
 /// The first cell of a row's line.
-fn name_cell(row: &Row) -> String {
+pub(crate) fn name_cell(row: &Row) -> String {
     match row.invalid {
         Some(_) => format!("{} ({INVALID})", row.system),
         None => row.system.clone(),
@@ -204,7 +185,7 @@ fn name_cell(row: &Row) -> String {
 }
 
 /// Formats a measured value with two digits, or as a whole number. Further digits would differ in the next run.
-fn rounded(value: f64) -> String {
+pub(crate) fn rounded(value: f64) -> String {
     let decimals = match value.abs() {
         0.0 | 9.95.. => 0,
         0.995.. => 1,
@@ -215,18 +196,18 @@ fn rounded(value: f64) -> String {
 }
 
 /// A value with its unit, or a dash if there is none.
-fn with_unit(value: Option<f64>, unit: &str) -> String {
+pub(crate) fn with_unit(value: Option<f64>, unit: &str) -> String {
     let text = |value| format!("{} {unit}", rounded(value)).trim_end().to_owned();
     value.map_or("-".to_owned(), text)
 }
 
-/// The value of the metric `label`, or a dash if the row has none.
-fn figure(row: &Row, label: &str) -> String {
-    with_unit(row.value_of(label), "")
+/// The value of a metric, or a dash if the row has none.
+pub(crate) fn figure(row: &Row, metric: Metric) -> String {
+    with_unit(row.get(metric), "")
 }
 
 /// Joins `names` as in "a, b and c", with `conjunction` before the last.
-fn listed(names: &[&str], conjunction: &str) -> String {
+pub(crate) fn listed(names: &[&str], conjunction: &str) -> String {
     match names {
         [others @ .., last] if !others.is_empty() => {
             format!("{} {conjunction} {last}", others.join(", "))
@@ -236,22 +217,22 @@ fn listed(names: &[&str], conjunction: &str) -> String {
 }
 
 #[cfg(test)]
-mod testing {
+pub(crate) mod testing {
     use super::{Row, Screen, Section};
 
     /// A `cost` in each round, with this relative `noise`, on a machine that keeps slowing down.
-    pub(super) fn drifting(rounds: u32, cost: f64, noise: f64) -> Vec<f64> {
+    pub(crate) fn drifting(rounds: u32, cost: f64, noise: f64) -> Vec<f64> {
         let rounds = (1..=rounds).zip([1.0 + noise, 1.0 - noise].into_iter().cycle());
         Vec::from_iter(rounds.map(|(drift, noise)| cost * noise * f64::from(drift)))
     }
 
     /// The `screen` of these rows, with single spaces between its words.
-    pub(super) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
+    pub(crate) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
         text_in(Section::default(), screen, rows)
     }
 
     /// A section whose recorded server has these `directives`.
-    pub(super) fn recorded(directives: &[(&str, &str)]) -> Section {
+    pub(crate) fn recorded(directives: &[(&str, &str)]) -> Section {
         let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
         Section {
             recorded_directives: directives.iter().map(owned).collect(),
@@ -260,7 +241,7 @@ mod testing {
     }
 
     /// A section during which other programs have used the machine.
-    pub(super) fn disturbed() -> Section {
+    pub(crate) fn disturbed() -> Section {
         Section {
             other_load: vec![0.0, 90.0],
             ..Section::default()
@@ -268,7 +249,7 @@ mod testing {
     }
 
     /// Like [`text_of`], with the other fields of `section`.
-    pub(super) fn text_in(
+    pub(crate) fn text_in(
         mut section: Section,
         screen: fn(&Section) -> Option<Screen>,
         rows: &[Row],

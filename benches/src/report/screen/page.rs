@@ -62,12 +62,11 @@ impl Axes {
             .flatten();
         let rates = intervals().map(|one| one.requests_per_second);
         Self {
-            latency: Axis {
-                is_log: true,
-                range: decades(latencies).unwrap_or((1.0, 10.0)),
-                label: micros,
-                ..Axis::from_zero("latency", [])
-            },
+            latency: Axis::logarithmic(
+                "latency",
+                decades(latencies).unwrap_or((1.0, 10.0)),
+                micros,
+            ),
             throughput: Axis::from_zero("requests per second", rates),
         }
     }
@@ -90,13 +89,8 @@ impl Axes {
         let ends = course.intervals.iter().map(|one| one.end_second);
         let x = Axis::from_zero("time, s", ends.chain(marks.iter().map(|mark| mark.0)));
         let chart = |y: &Axis, series| Chart {
-            title: String::new(),
-            width: HALF,
-            height: HEIGHT,
-            x: x.clone(),
-            y: y.clone(),
-            series,
             marks: marks.clone(),
+            ..Chart::new((HALF, HEIGHT), x.clone(), y.clone(), series)
         };
 
         let latencies = vec![

@@ -2,41 +2,41 @@
 
 use super::Advice;
 use crate::measure::{EQUAL_RATIO, Ratio, Verdict};
-use crate::record::{MetricKind, Row};
+use crate::record::{Metric, MetricKind, Row};
 use crate::report::bars::{Bar, Group};
 use crate::report::{Table, number};
 
-pub(super) const TOO_FEW_ROUNDS: &str =
+pub(crate) const TOO_FEW_ROUNDS: &str =
     "No verdict: that takes at least two backends and five rounds.";
 
-/// How many times worse `row` is than `reference` in the metric `label`. `None` if one is invalid or has too few rounds.
-pub(super) fn cost_ratio(row: &Row, reference: &Row, label: &str) -> Option<Ratio> {
+/// How many times worse `row` is than `reference` in `metric`. `None` if one is invalid or has too few rounds.
+pub(crate) fn cost_ratio(row: &Row, reference: &Row, metric: Metric) -> Option<Ratio> {
     if row.invalid.is_some() || reference.invalid.is_some() {
         return None;
     }
-    let (own, other) = (row.metric(label)?, reference.metric(label)?);
+    let (own, other) = (row.series(metric)?, reference.series(metric)?);
     match own.kind {
         MetricKind::HigherIsBetter => Ratio::of(&other.values, &own.values),
         _ => Ratio::of(&own.values, &other.values),
     }
 }
 
-/// Whether `row` is certainly better than `other` in the metric `label`, and by more than 5 %.
-pub(super) fn is_ahead(row: &Row, other: &Row, label: &str) -> bool {
+/// Whether `row` is certainly better than `other` in `metric`, and by more than 5 %.
+pub(crate) fn is_ahead(row: &Row, other: &Row, metric: Metric) -> bool {
     let is_notable =
         |ratio: Ratio| ratio.verdict() == Verdict::Ahead && ratio.estimate * EQUAL_RATIO < 1.0;
-    cost_ratio(row, other, label).is_some_and(is_notable)
+    cost_ratio(row, other, metric).is_some_and(is_notable)
 }
 
-/// The bars of the cost `label`, multiplied by `factor`, from the lowest on. Those of the recommended systems have a colour.
-pub(super) fn bars(
+/// The bars of the cost `metric`, multiplied by `factor`, from the lowest on. Those of the recommended systems have a colour.
+pub(crate) fn bars(
     title: &str,
     rows: &[Row],
-    (label, factor): (&str, f64),
+    (metric, factor): (Metric, f64),
     advice: &Advice,
 ) -> Group {
     let bar = |row: &Row| {
-        let value = row.value_of(label).filter(|_| row.invalid.is_none())?;
+        let value = row.get(metric).filter(|_| row.invalid.is_none())?;
         Some(Bar::plain(
             &row.system,
             factor * value,
@@ -54,14 +54,14 @@ pub(super) fn bars(
 }
 
 /// The ratios of all systems to one reference, with their intervals.
-pub(super) struct Intervals {
-    pub(super) caption: String,
-    pub(super) table: Table,
+pub(crate) struct Intervals {
+    pub(crate) caption: String,
+    pub(crate) table: Table,
 }
 
 impl Intervals {
     /// A table with this `header`, whose cells come from [`Self::cell`].
-    pub(super) fn new(reference: &str, header: &[&str]) -> Self {
+    pub(crate) fn new(reference: &str, header: &[&str]) -> Self {
         Self {
             caption: format!(
                 "Each figure divided by that of {reference} in the same round, with its confidence interval. A question mark \
@@ -71,13 +71,13 @@ impl Intervals {
         }
     }
 
-    /// A line for each row but the reference of the `advice`, and a column for each pair of a heading and a label.
-    pub(super) fn of(rows: &[Row], advice: &Advice, columns: &[(&str, &str)]) -> Option<Self> {
+    /// A line for each row but the reference of the `advice`, and a column for each pair of a heading and a metric.
+    pub(crate) fn of(rows: &[Row], advice: &Advice, columns: &[(&str, Metric)]) -> Option<Self> {
         let reference = advice.reference(rows)?;
         let columns = Vec::from_iter(
             columns
                 .iter()
-                .filter(|(_, label)| reference.metric(label).is_some()),
+                .filter(|(_, metric)| reference.series(*metric).is_some()),
         );
         let header = Vec::from_iter(
             [""].into_iter()
@@ -88,7 +88,7 @@ impl Intervals {
         for row in rows.iter().filter(|row| row.system != reference.system) {
             let cells = columns
                 .iter()
-                .map(|(_, label)| Self::cell(cost_ratio(row, reference, label)));
+                .map(|(_, metric)| Self::cell(cost_ratio(row, reference, *metric)));
             intervals
                 .table
                 .row([row.system.clone()].into_iter().chain(cells).collect());
@@ -96,7 +96,7 @@ impl Intervals {
         Some(intervals)
     }
 
-    pub(super) fn cell(ratio: Option<Ratio>) -> String {
+    pub(crate) fn cell(ratio: Option<Ratio>) -> String {
         match ratio {
             // The reference has none of this cost.
             Some(ratio) if ratio.high > 1e6 => "more".to_owned(),
@@ -122,31 +122,31 @@ fn ratio_text(ratio: Ratio) -> String {
 }
 
 /// The system with the best estimate, and how the others compare with it.
-pub(super) struct Ranking<'a> {
-    pub(super) best: &'a Row,
+pub(crate) struct Ranking<'a> {
+    pub(crate) best: &'a Row,
     /// From the second best to the worst.
-    pub(super) others: Vec<(&'a Row, Ratio)>,
+    pub(crate) others: Vec<(&'a Row, Ratio)>,
 }
 
 impl<'a> Ranking<'a> {
     /// Leaves out invalid rows and references. `None` unless two rows with enough rounds remain.
-    pub(super) fn by(rows: impl IntoIterator<Item = &'a Row>, label: &str) -> Option<Self> {
-        let competes = |row: &&Row| !row.kind.is_null() && cost_ratio(row, row, label).is_some();
+    pub(crate) fn by(rows: impl IntoIterator<Item = &'a Row>, metric: Metric) -> Option<Self> {
+        let competes = |row: &&Row| !row.kind.is_null() && cost_ratio(row, row, metric).is_some();
         let rows = Vec::from_iter(rows.into_iter().filter(competes));
         let best = rows.iter().copied().reduce(|best, row| {
-            let is_better = cost_ratio(row, best, label).is_some_and(|ratio| ratio.estimate < 1.0);
+            let is_better = cost_ratio(row, best, metric).is_some_and(|ratio| ratio.estimate < 1.0);
             if is_better { row } else { best }
         })?;
 
         let others = rows.into_iter().filter(|row| row.system != best.system);
         let mut others =
-            Vec::from_iter(others.filter_map(|row| Some((row, cost_ratio(row, best, label)?))));
+            Vec::from_iter(others.filter_map(|row| Some((row, cost_ratio(row, best, metric)?))));
         others.sort_by(|(_, one), (_, other)| one.estimate.total_cmp(&other.estimate));
         (!others.is_empty()).then_some(Self { best, others })
     }
 
     /// `None` for the best system, and for one that is not ranked.
-    pub(super) fn ratio_of(&self, system: &str) -> Option<Ratio> {
+    pub(crate) fn ratio_of(&self, system: &str) -> Option<Ratio> {
         let found = self.others.iter().find(|(row, _)| row.system == system);
         found.map(|(_, ratio)| *ratio)
     }

@@ -58,7 +58,7 @@ pub(crate) struct Lane {
 }
 
 /// A period within a lane.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Segment {
     from: f64,
     to: f64,

@@ -22,7 +22,7 @@ use dovetail_engine::core::{KeyAccess, KeyUse};
 use self::classify::Evidence;
 pub(crate) use self::families::Family;
 use super::application::{Action, Application, CacheDatabase, Object, OtherKeys, Step};
-use super::{EVICTABLE, TOO_SHORT};
+use super::{EVICTABLE, GETS_MAX, TOO_SHORT};
 use crate::benchmarks::replay::WORKLOAD;
 use crate::load::recorded::{LargeKey, Mark, RECORDER, RecordedServer, TRUNCATED, Totals};
 use crate::parameters::Scenario;
@@ -135,11 +135,11 @@ struct Recorded {
 }
 
 pub(super) fn application(scenario: &Scenario) -> Result<Application> {
-    let path = scenario.text_of(WORKLOAD.name);
+    let path = scenario.text(WORKLOAD);
     let limit = scenario
-        .given("gets")
-        .map_or(REQUESTS, |_| scenario.usize_of("gets"));
-    let evictable = Vec::from_iter(scenario.text_of(EVICTABLE.name).split_terminator(','));
+        .get(GETS_MAX)
+        .map_or(REQUESTS, |gets| gets as usize);
+    let evictable = Vec::from_iter(scenario.text(EVICTABLE).split_terminator(','));
     let read = || derive(File::open(path)?, limit, &evictable);
     read().context(path.to_owned())
 }

@@ -18,13 +18,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 
 use self::published::Published;
-use super::blocks::{blocks, shortened};
-use super::chart::{Chart, WIDE};
-use super::page::chart_file;
-use super::spec::Summary;
-use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::measure::Machine;
 use crate::record::{Record, distinct};
+use crate::report::blocks::{blocks, shortened};
+use crate::report::chart::{Chart, WIDE};
+use crate::report::summary::Summary;
+use crate::report::{export, lessons, overview, print_text, read_text, write_text};
 
 /// The documents that have markers for generated tables.
 const DOCUMENTS: [&str; 6] = [
@@ -215,7 +214,7 @@ fn all_tables(report: &[Published], files: &mut Texts) -> Result<String> {
                     let svg = if block.title == headline::METRIC {
                         headline::file(section)?
                     } else {
-                        chart_file(&chart)
+                        chart.file()
                     };
                     files.push((format!("docs/figures/{name}.svg"), svg));
                 }
@@ -233,12 +232,8 @@ fn specification(published: &Published, files: &mut Texts) -> Result<String> {
     let section = published.section();
     let summary = Summary::of(section).context("spec.json is no run of `spec`")?;
     let mut text = format!("    {}\n\n{}", section.command, conditions_of(published));
-    if let Some(chart) = summary
-        .blocks()
-        .iter()
-        .find_map(|block| block.charts.first())
-    {
-        files.push(("docs/figures/spec.svg".to_owned(), chart_file(chart)));
+    if let Some(chart) = summary.open.iter().find_map(|block| block.charts.first()) {
+        files.push(("docs/figures/spec.svg".to_owned(), chart.file()));
         text += "\n<img src=\"figures/spec.svg\" width=\"800\" alt=\"The speedups of all scenarios, sorted\">\n";
     }
     Ok(text + &summary.markdown())
@@ -252,7 +247,7 @@ fn all_lessons(record: &Record, files: &mut Texts) -> Result<String> {
     for experiment in &experiments {
         text += &experiment.markdown();
         let chart = experiment.chart_file();
-        files.extend(chart.map(|(name, svg)| (format!("docs/figures/{name}"), svg)));
+        files.extend(chart.map(|(name, figure)| (format!("docs/figures/{name}"), figure.file())));
     }
     Ok(text)
 }

@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 
 use dovetail_base::glob::{self, CaseFold};
 
-use super::advice::wrapped;
-use super::{Table, number, thousands};
-use crate::benchmarks::eviction::{Family, RecordedKeys};
+use super::Family;
 use crate::escape::shell_line;
+use crate::report::advice::wrapped;
+use crate::report::{Table, number, thousands};
 
 /// The table has the families with the most bytes and those with the most keys, this many of each.
 const SHOWN_MAX: usize = 15;
 
-/// The table, and what the user should do about it.
-pub(super) fn text(keys: &RecordedKeys) -> String {
-    let families = keys.families.iter();
+/// The table for the recording at `path`, and what the user should do about it.
+pub(super) fn text(path: &str, all: &[Family]) -> String {
+    let families = all.iter();
     let mut families =
         Vec::from_iter(families.filter(|family| family.keys > 0 || family.is_absent()));
     families.sort_by_key(|family| Reverse(family.names));
@@ -27,8 +27,8 @@ pub(super) fn text(keys: &RecordedKeys) -> String {
     );
 
     let mut paragraphs = vec![table(&families, &others).print_figures()];
-    if keys.families.iter().all(|family| family.evictable == 0) {
-        let workload = shell_line(&[format!("workload={}", keys.path)]);
+    if all.iter().all(|family| family.evictable == 0) {
+        let workload = shell_line(&[format!("workload={path}")]);
         paragraphs.extend([
             wrapped(
                 "If the application can recompute some of these families, name them in place of PATTERN, separated by commas. \
@@ -133,10 +133,7 @@ mod tests {
             keys: 1,
             ..Family::default()
         });
-        let text = text(&RecordedKeys {
-            path: "app.txt".to_owned(),
-            families: families.into(),
-        });
+        let text = text("app.txt", &families);
         assert!(text.contains("user:* also matches user:*:cart."), "{text}");
     }
 
@@ -152,9 +149,8 @@ mod tests {
         let mut families =
             Vec::from_iter((0..40).map(|index| family(format!("board{index}"), 1, 1 << 20)));
         families.push(family("revoked:*".to_owned(), 500, 40_000));
-        let path = "my app.txt".to_owned();
 
-        let text = text(&RecordedKeys { path, families });
+        let text = text("my app.txt", &families);
         let text = Vec::from_iter(text.split_whitespace()).join(" ");
         assert!(
             text.contains("revoked:* 500 40.0 KB 0 % no 25 smaller families"),

@@ -2,19 +2,21 @@
 //!
 //! Invariants: 1. only the user says which keys of a recording may be lost; 2. a setup is safe for a key only if it cannot
 //! evict it; 3. each advised setup is a row of the table.
-//! Not here: the names of the keys, because the page has this screen too. See `report/families.rs`.
+//! Not here: the names of the keys, because the page has this screen too. See `family_table.rs`.
 
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
-use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
-use super::{Advice, Screen, directives_of, name_cell, with_short_names, with_unit};
 use crate::benchmarks::eviction::{
-    CPU, EVICTABLE, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
+    CPU, EVICTABLE, LIMIT, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
     PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNCHECKED_DATABASE,
     UNSEEN_KEYS,
 };
 use crate::benchmarks::replay::WORKLOAD;
-use crate::record::{Row, Section};
+use crate::record::{Metric, Row, Section};
+use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
+use crate::report::screen::{
+    Advice, Screen, directives_of, name_cell, with_short_names, with_unit,
+};
 use crate::report::{Table, number, thousands};
 use crate::server::Kind;
 
@@ -41,14 +43,14 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     }
 
     let rows = named_rows(section);
-    let is_cache = first.metric(MISSES).is_some();
+    let is_cache = first.series(MISSES).is_some();
     let advisor = Advisor {
         section,
         rows: &rows,
     };
-    let advice = match first.scenario.given(WORKLOAD.name) {
+    let advice = match first.scenario.get(WORKLOAD) {
         _ if !is_cache => advisor.without_cache(),
-        Some(_) if first.scenario.given(EVICTABLE.name).is_none() => advisor.ranking_only(),
+        Some(_) if first.scenario.get(EVICTABLE).is_none() => advisor.ranking_only(),
         _ => advisor.for_cache(),
     };
 
@@ -71,7 +73,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     let caption = format!(
         "{} To make the policies evict, maxmemory is {} MB in this run.",
         first.notes.first()?,
-        number(first.value_of(MAXMEMORY)? / 1e6)
+        number(first.get(MAXMEMORY)? / 1e6)
     );
     let lost = crate::report::capital(lost_heading(first));
     let mut chart = vec![
@@ -128,34 +130,34 @@ fn name_of(row: &Row) -> &str {
         .trim_end_matches(DEFAULT)
 }
 
-/// Whether the metric `label` is above 0.
-fn has(row: &Row, label: &str) -> bool {
-    row.value_of(label).is_some_and(|value| value > 0.0)
+/// Whether `metric` is above 0.
+fn has(row: &Row, metric: Metric) -> bool {
+    row.get(metric).is_some_and(|value| value > 0.0)
 }
 
 fn takes_all_writes(row: &Row) -> bool {
     row.invalid.is_none() && !has(row, REFUSED)
 }
 
-fn count(row: &Row, label: &str) -> String {
-    thousands(&format!("{:.0}", row.value_of(label).unwrap_or(0.0)))
+fn count(row: &Row, metric: Metric) -> String {
+    thousands(&format!("{:.0}", row.get(metric).unwrap_or(0.0)))
 }
 
 fn misses(row: &Row) -> String {
-    row.value_of(MISSES)
+    row.get(MISSES)
         .map_or("-".to_owned(), |percent| format!("{percent:.1} %"))
 }
 
 /// The keys of a recording that cannot be recomputed may have a TTL, so "permanent" would mislead.
 fn lost_heading(row: &Row) -> &'static str {
-    match row.scenario.given(WORKLOAD.name) {
+    match row.scenario.get(WORKLOAD) {
         Some(_) => "other keys lost",
         None => "permanent keys lost",
     }
 }
 
 fn table_of_cache(rows: &[Row]) -> Table {
-    let has_others = rows[0].metric(LOST).is_some() && !rows[0].has_note(NO_OTHER_KEYS);
+    let has_others = rows[0].series(LOST).is_some() && !rows[0].has_note(NO_OTHER_KEYS);
     let mut header = vec!["", "cache misses"];
     header.extend(has_others.then(|| lost_heading(&rows[0])));
     header.push("refused writes");
@@ -172,7 +174,7 @@ fn table_of_cache(rows: &[Row]) -> Table {
             "possible".to_owned()
         };
         let refused = if has(row, REFUSED) {
-            with_unit(row.value_of(REFUSED), "%")
+            with_unit(row.get(REFUSED), "%")
         } else {
             "none".to_owned()
         };
@@ -192,7 +194,7 @@ fn table_without_cache(rows: &[Row]) -> Table {
     let mut table = Table::new(&["", "loses keys silently", "refuses writes"]);
     for row in rows {
         let cells =
-            [LOST, REFUSED].map(|label| if has(row, label) { "yes" } else { "no" }.to_owned());
+            [LOST, REFUSED].map(|metric| if has(row, metric) { "yes" } else { "no" }.to_owned());
         table.row([&[name_cell(row)][..], &cells].concat());
     }
     table
@@ -224,13 +226,11 @@ impl<'a> Advisor<'a> {
     /// The limit for the user's server. That of the run fits only the replay, unless the user has chosen it.
     fn maxmemory(&self) -> String {
         let scenario = &self.rows[0].scenario;
-        let given = scenario
-            .given(MAXMEMORY)
-            .map(|_| scenario.number_of(MAXMEMORY).to_string());
+        let given = scenario.get(LIMIT).map(|bytes| bytes.to_string());
         let recorded = self
             .section
             .recorded_directives
-            .get(MAXMEMORY)
+            .get("maxmemory")
             .filter(|bytes| *bytes != "0");
         given
             .or(recorded.cloned())
@@ -239,7 +239,7 @@ impl<'a> Advisor<'a> {
 
     /// All lines that turn the present setup into `setup`.
     fn directives(&self, setup: &Setup) -> Vec<String> {
-        let mut lines = vec![format!("{MAXMEMORY} {}", self.maxmemory())];
+        let mut lines = vec![format!("maxmemory {}", self.maxmemory())];
         // The lines of this directive add up, so an earlier one would let another database evict.
         let of_databases = self.section.recorded_directives.get(POLICY_OF_DATABASES);
         if of_databases.is_some_and(|pairs| !pairs.is_empty()) {
@@ -322,7 +322,7 @@ impl<'a> Advisor<'a> {
         }
 
         let first = &self.rows[0];
-        let is_recording = first.scenario.given(WORKLOAD.name).is_some();
+        let is_recording = first.scenario.get(WORKLOAD).is_some();
         let Some(safe) = self.choose(|row| row.has_note(PROTECTS) && !has(row, LOST)) else {
             return self.no_eviction(
                 "none of these policies both takes every write and protects the other keys. To let the cache evict, give it a \
@@ -478,9 +478,9 @@ mod tests {
                 .split(' ')
                 .map(str::to_owned)
                 .collect();
-            row.detail(REFUSED, refused);
-            row.highest(LOST, (scenario != "workload=a").then_some(0.0));
-            row.detail(MAXMEMORY, 1e6);
+            row.put(REFUSED, refused);
+            row.put(LOST, (scenario != "workload=a").then_some(0.0));
+            row.put(MAXMEMORY, 1e6);
             ["A trace."]
                 .iter()
                 .chain(notes)
@@ -489,7 +489,7 @@ mod tests {
         });
         let directives = present
             .into_iter()
-            .flat_map(|policy| [("maxmemory-policy", policy), (MAXMEMORY, "4000")]);
+            .flat_map(|policy| [("maxmemory-policy", policy), ("maxmemory", "4000")]);
         let section = Section {
             rows: rows.collect(),
             recorded_directives: directives

@@ -1,5 +1,7 @@
 //! Runs one round of a benchmark: measures every system in every scenario, in an order that changes between rounds.
 
+mod benchmark;
+
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -8,29 +10,14 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
+pub(crate) use self::benchmark::{Benchmark, Outline};
 use crate::compare::interrupt;
 pub(crate) use crate::compare::progress::steps as progress;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, Value, values_of};
 use crate::record::journal::Output;
-use crate::record::{Row, Section};
+use crate::record::{Metric, Row, Section};
 use crate::server::{Server, System, Target, Testbed};
 use crate::sweep::Sweep;
-
-/// A benchmark, such as `requests` or `memory`.
-#[derive(Debug)]
-pub(crate) struct Benchmark {
-    pub(crate) name: &'static str,
-    pub(crate) title: &'static str,
-    /// A description of the benchmark, for its users.
-    pub(crate) text: &'static str,
-    /// The parameters that the benchmark accepts, apart from those that choose servers.
-    pub(crate) params: &'static [Parameter],
-    /// True if the benchmark measures server processes; false if it measures code inside this process.
-    pub(crate) has_servers: bool,
-    /// The default number of rounds.
-    pub(crate) rounds: u32,
-    pub(crate) measure: fn(&mut Round) -> Result<()>,
-}
 
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
@@ -124,7 +111,7 @@ impl Round {
             return plan.clone();
         }
 
-        let mut params: Vec<&Parameter> = self.benchmark.params.iter().collect();
+        let mut params = self.benchmark.parameters();
         params.retain(|param| {
             !matches!(param.role, Role::List | Role::Execution)
                 && !values_of(&self.params, param.name).is_empty()
@@ -261,8 +248,9 @@ impl Round {
 
     /// Whether a parameter decides which data a server needs.
     fn is_data_parameter(&self, name: &str) -> bool {
-        let mut params = self.benchmark.params.iter();
-        params.any(|param| param.name == name && param.role == Role::Data)
+        self.benchmark
+            .parameter(name)
+            .is_some_and(|param| param.role == Role::Data)
     }
 
     /// For each system, whether it must be prepared right before its measurement. Remote systems may be variants of one
@@ -331,21 +319,20 @@ impl Round {
             Err(error) => {
                 self.results.remarks.push(format!("{name}: {error:#}"));
                 self.failed.push(key);
+                let mut failure = Row::new(scenario, system);
+                failure.invalidate(format!("{error:#}"));
+                self.results.failures.push(failure);
             }
         }
         result.ok()
     }
 
-    /// Adds a detail to each row of this round. `value` computes it from that row and all rows, or returns `None`.
-    pub(crate) fn derive_detail(
-        &mut self,
-        label: &str,
-        value: impl Fn(&Row, &[Row]) -> Option<f64>,
-    ) {
+    /// Adds a metric to each row of this round. `value` computes it from that row and all rows, or returns `None`.
+    pub(crate) fn derive(&mut self, metric: Metric, value: impl Fn(&Row, &[Row]) -> Option<f64>) {
         let rows = &mut self.results.rows;
         let values: Vec<Option<f64>> = rows.iter().map(|row| value(row, rows)).collect();
         for (row, value) in rows.iter_mut().zip(values) {
-            row.detail(label, value);
+            row.put(metric, value);
         }
     }
 }
@@ -366,12 +353,21 @@ pub(crate) fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parameters::parse_parameters;
+    use crate::parameters::{parameters, parse_parameters};
+    use crate::record::Unit;
     use crate::server::Kind;
+
+    const CLIENTS: Parameter<u32> = Parameter::new("clients", "1", "");
+    const BYTES: Parameter<u32> = Parameter::new("bytes", "1", "").with_role(Role::Data);
+    static BENCHMARK: Benchmark = Benchmark {
+        params: parameters![CLIENTS],
+        shared: &[parameters![CLIENTS.with_role(Role::Data), BYTES]],
+        ..Benchmark::DEFAULT
+    };
 
     fn round(params: &str) -> Round {
         Round {
-            benchmark: &crate::benchmarks::requests::BENCHMARK,
+            benchmark: &BENCHMARK,
             params: parse_parameters(params.split(' ')).unwrap(),
             systems: ["a", "b"]
                 .map(|name| System::new(name, Kind::Peer, []))
@@ -393,13 +389,19 @@ mod tests {
         let mut round = round("clients=1,2 bytes=8,9");
         let mut uses = |_: Trial<'_>, earlier: Option<f64>| Ok(earlier.unwrap_or(0.0) + 1.0);
         let mut measure = |_: Trial<'_>, uses: &mut f64, row: &mut Row| {
-            row.detail("uses", *uses);
+            row.put(Metric::detail("uses", Unit::Number), *uses);
             Ok(())
         };
         round.measure_prepared(&mut uses, &mut measure).unwrap();
         let rows = round.results.rows.iter().step_by(2);
-        let rows =
-            rows.map(|row| format!("{} {} {:?}", row.system, row.scenario, row.value_of("uses")));
+        let rows = rows.map(|row| {
+            format!(
+                "{} {} {:?}",
+                row.system,
+                row.scenario,
+                row.value_labeled("uses")
+            )
+        });
         let expected = [
             "a clients=1 bytes=8 Some(1.0)",
             "a clients=2 bytes=8 Some(2.0)",
@@ -415,7 +417,7 @@ mod tests {
         let mut seen = String::new();
         let mut measure = |trial: Trial<'_>, (): &mut (), row: &mut Row| {
             seen += &trial.system.name;
-            row.total("turns", 1.0);
+            row.put(Metric::total("turns", Unit::Number), 1.0);
             Ok(())
         };
         round
@@ -441,17 +443,21 @@ mod tests {
         let mut round = round("clients=1,2");
         for _ in 0..2 {
             let measured = round.measure_each(|trial, row| {
-                row.detail("x", 1.0);
-                ensure!(
-                    trial.system.name == "a" || trial.scenario.u32_of("clients") == 1,
-                    "no"
-                );
+                row.put(Metric::detail("x", Unit::Number), 1.0);
+                ensure!(trial.system.name == "a" || trial.get(CLIENTS) == 1, "no");
                 Ok(())
             });
             measured.unwrap();
         }
         assert_eq!(round.results.remarks, ["b clients=2: no"]);
         assert_eq!(round.results.rows.len(), 6);
+        let [failure] = &round.results.failures[..] else {
+            panic!("{:?}", round.results.failures);
+        };
+        assert_eq!(
+            (failure.scenario.get(CLIENTS), failure.invalid.as_deref()),
+            (2, Some("no"))
+        );
     }
 
     #[test]

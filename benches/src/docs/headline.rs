@@ -6,6 +6,7 @@
 use anyhow::{Context as _, Result};
 use plotters::style::text_anchor::HPos;
 
+use crate::benchmarks::common::{BYTES, CLIENTS, PIPELINE, SECONDS, WORKLOAD};
 use crate::parameters::Scenario;
 use crate::record::Section;
 use crate::report::axis::{Axis, Ruler, decades};
@@ -54,7 +55,7 @@ impl Line {
             let Some(score) = line.score_of(system).filter(|score| !score.is_invalid) else {
                 continue;
             };
-            points.push((line.scenario.number_of("rate") / 1e6, score.stats.median));
+            points.push((line.scenario.number("rate")? / 1e6, score.stats.median));
             if !score.is_saturated {
                 saturated_from = points.len();
             }
@@ -119,7 +120,7 @@ pub(super) fn file(section: &Section) -> Result<String> {
     let lines = SERVERS.iter().map(line).collect::<Result<Vec<_>>>()?;
 
     let scenario = &section.rows[0].scenario;
-    let command = scenario.text_of("workload").to_uppercase();
+    let command = scenario.text(WORKLOAD).to_uppercase();
     let title =
         format!("Median latency of pipelined {command}s as the load rises (lower is better)");
     let conditions = Font::Regular.wrap(&conditions(scenario, section.runs), WIDTH);
@@ -132,13 +133,8 @@ pub(super) fn file(section: &Section) -> Result<String> {
             points().map(|point| point.0),
         )
     };
-    let y = Axis {
-        title: "median latency, log scale".to_owned(),
-        is_log: true,
-        range: decades(points().map(|point| point.1)).context("no latency is valid")?,
-        marked: Vec::new(),
-        label: micros,
-    };
+    let range = decades(points().map(|point| point.1)).context("no latency is valid")?;
+    let y = Axis::logarithmic("median latency, log scale", range, micros);
 
     let y = Ruler::vertical(&y, HEIGHT);
     let left = LINE + y.label_width() + PADDING;
@@ -167,8 +163,13 @@ pub(super) fn file(section: &Section) -> Result<String> {
 }
 
 fn conditions(scenario: &Scenario, rounds: u32) -> String {
-    let [clients, pipeline, bytes, seconds] =
-        ["clients", "pipeline", "bytes", "seconds"].map(|param| scenario.in_words(param));
+    let [clients, pipeline, bytes, seconds] = [
+        CLIENTS.untyped(),
+        PIPELINE.untyped(),
+        BYTES.untyped(),
+        SECONDS.untyped(),
+    ]
+    .map(|param| scenario.in_words(param));
     format!(
         "One core per server, {clients} connections, pipeline depth {pipeline}, values of {bytes} bytes. Medians of {rounds} \
          rounds of {seconds} s, which vary widely near saturation. Dotted: the server no longer keeps up, and its queue grows."

@@ -5,14 +5,17 @@ use std::collections::BTreeMap;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::blocks::Block;
-use super::chart::{Axis, Chart, Series, WIDE, plain};
-use super::look::GUIDE;
-use super::page::Page;
-use super::{INVALID, Table, capital, number};
-use crate::benchmarks::spec::{BENCHMARK, CPU, DIVISOR, HIT_RATIO, REPLY_BYTES};
+use crate::report::blocks::Block;
+use crate::report::chart::{Axis, Chart, Series, WIDE, plain};
+use crate::report::look::GUIDE;
+
+use super::{
+    CPU, DIVISOR, GROUP, HIT_RATIO, P99, REPLY_BYTES, REQUEST_COUNT, SUITES, TEST, THROUGHPUT,
+};
 use crate::measure::{MIN_ROUNDS, Stats, is_noise, ratio};
-use crate::record::{Row, Section, distinct};
+use crate::record::{Metric, Row, Section, distinct};
+use crate::report::summary::Summary;
+use crate::report::{INVALID, Table, capital, number};
 use crate::server::Kind;
 
 /// The number of the worst scenarios that get a table of their own.
@@ -48,7 +51,7 @@ impl<'a> Line<'a> {
     }
 
     fn group(&self) -> &str {
-        self.rows[0].scenario.text_of("group")
+        self.rows[0].scenario.text(GROUP)
     }
 
     fn has_run(&self) -> bool {
@@ -62,9 +65,9 @@ impl<'a> Line<'a> {
     }
 
     /// The peer's value of a metric, divided by Dovetail's.
-    fn ratio_of(&self, label: &str) -> Option<f64> {
+    fn ratio_of(&self, metric: Metric) -> Option<f64> {
         let (own, peer) = self.pair?;
-        ratio(peer.value_of(label)?, own.value_of(label)?)
+        ratio(peer.get(metric)?, own.get(metric)?)
     }
 
     fn has_unlike_replies(&self) -> bool {
@@ -83,7 +86,7 @@ impl<'a> Line<'a> {
 
     fn is_significant(&self) -> bool {
         self.pair
-            .is_some_and(|(own, peer)| !is_noise(rounds_of(own), rounds_of(peer)))
+            .is_some_and(|(own, peer)| !is_noise(own.rounds(CPU), peer.rounds(CPU)))
     }
 }
 
@@ -97,34 +100,35 @@ fn is_comparable_peer(row: &Row, own: &Row) -> bool {
 }
 
 fn cpu_time(row: &Row) -> f64 {
-    row.value_of(CPU).unwrap_or(f64::INFINITY)
+    row.get(CPU).unwrap_or(f64::INFINITY)
 }
 
-fn rounds_of(row: &Row) -> &[f64] {
-    let metric = row.metrics.iter().find(|metric| metric.label == CPU);
-    metric.map_or(&[], |metric| &metric.values)
+pub(super) fn of(section: &Section) -> Summary {
+    let scenarios = Scenarios::of(section);
+    let [open, folded] = scenarios.parts();
+    Summary {
+        statements: scenarios.statements(),
+        open,
+        folded,
+        prints_all: scenarios.lines.len() <= WORST || scenarios.speedups().is_empty(),
+    }
 }
 
 /// The results of a section of `spec`.
 #[derive(Debug)]
-pub(super) struct Summary<'a> {
+struct Scenarios<'a> {
     section: &'a Section,
     systems: Vec<&'a str>,
     /// All scenarios with rows. Those with a speedup come first, from the lowest to the highest.
     lines: Vec<Line<'a>>,
 }
 
-impl<'a> Summary<'a> {
-    /// `None` if the section is of another benchmark.
-    pub(super) fn of(section: &'a Section) -> Option<Self> {
-        if section.benchmark != BENCHMARK.name {
-            return None;
-        }
-
+impl<'a> Scenarios<'a> {
+    fn of(section: &'a Section) -> Self {
         let mut by_name: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
         for row in &section.rows {
             by_name
-                .entry(row.scenario.text_of("test"))
+                .entry(row.scenario.text(TEST))
                 .or_default()
                 .push(row);
         }
@@ -142,11 +146,11 @@ impl<'a> Summary<'a> {
         let mut lines = Vec::from_iter(lines);
         let key = |line: &Line<'_>| line.speedup().unwrap_or(f64::INFINITY);
         lines.sort_by(|one, other| key(one).total_cmp(&key(other)));
-        Some(Self {
+        Self {
             section,
             systems,
             lines,
-        })
+        }
     }
 
     fn speedups(&self) -> Vec<f64> {
@@ -168,7 +172,7 @@ impl<'a> Summary<'a> {
         for row in &self.section.rows {
             if let Some(reason) = &row.invalid {
                 let reason = brief(reason);
-                let reasons = all.entry(row.scenario.text_of("test")).or_default();
+                let reasons = all.entry(row.scenario.text(TEST)).or_default();
                 reasons.push(format!("{}: {INVALID}, {reason}", row.system));
             }
         }
@@ -180,7 +184,7 @@ impl<'a> Summary<'a> {
         let names = self.lines.iter().map(|line| line.name);
         let all = distinct(names.chain(self.omissions().into_keys())).len();
         let ran = || self.lines.iter().filter(|line| line.has_run());
-        let is_scaled = |line: &&Line<'_>| line.rows[0].value_of(DIVISOR) > Some(1.0);
+        let is_scaled = |line: &&Line<'_>| line.rows[0].get(DIVISOR) > Some(1.0);
         let scaled = ran().filter(is_scaled).count();
         let unlike = ran().filter(|line| line.has_unlike_replies()).count();
         let speedups = self.speedups();
@@ -216,7 +220,7 @@ impl<'a> Summary<'a> {
         if let Some(row) = self.section.rows.first() {
             let fixed = row
                 .scenario
-                .only(|param| !["test", "group", "suites"].contains(&param));
+                .only(|param| ![TEST.name, GROUP.name, SUITES.name].contains(&param));
             statements.push((
                 "Fixed parameters",
                 format!("{fixed}. To repeat a scenario, add test=NAME to the command."),
@@ -256,7 +260,7 @@ impl<'a> Summary<'a> {
 
         let compared = self.lines.iter().filter(|line| line.speedup().is_some());
         let samples =
-            Vec::from_iter(compared.filter_map(|line| Some(rounds_of(line.pair?.0).len())));
+            Vec::from_iter(compared.filter_map(|line| Some(line.pair?.0.rounds(CPU).len())));
         let most = samples.iter().copied().max().unwrap_or(0);
         if most < MIN_ROUNDS {
             return format!(
@@ -370,17 +374,18 @@ impl<'a> Summary<'a> {
                 ),
             ],
             marks: Vec::new(),
+            notes: Vec::new(),
         })
     }
 
-    /// A line for each scenario, with the value of the metric `label` for each system.
-    fn table<'b>(&'b self, lines: impl IntoIterator<Item = &'b Line<'a>>, label: &str) -> Table {
-        let last = ["speedup", DIVISOR];
+    /// A line for each scenario, with the value of a metric for each system.
+    fn table<'b>(&'b self, lines: impl IntoIterator<Item = &'b Line<'a>>, metric: Metric) -> Table {
+        let last = ["speedup", &DIVISOR.label()];
         let mut table = Table::new(&[&[""], &self.systems[..], &last].concat());
         for line in lines {
             let cell = |system: &&str| match line.rows.iter().find(|row| row.system == *system) {
                 Some(row) if row.invalid.is_some() => INVALID.to_owned(),
-                row => shown(row.and_then(|row| row.value_of(label))),
+                row => shown(row.and_then(|row| row.get(metric))),
             };
             let mut cells = vec![line.name.to_owned()];
             cells.extend(self.systems.iter().map(cell));
@@ -388,7 +393,7 @@ impl<'a> Summary<'a> {
                 (None, Some(uncounted)) => format!("({})", number(uncounted)),
                 (speedup, _) => shown(speedup),
             });
-            cells.push(shown(line.rows[0].value_of(DIVISOR)));
+            cells.push(shown(line.rows[0].get(DIVISOR)));
             table.row(cells);
         }
         table
@@ -396,11 +401,13 @@ impl<'a> Summary<'a> {
 
     /// A line for each row of results.
     fn details(&self) -> Table {
-        let labels = [CPU, "k ops/s", "p99 us", "requests", REPLY_BYTES, HIT_RATIO];
-        let mut table = Table::new(&[&["", "system"], &labels[..], &["notes"]].concat());
+        let metrics = [CPU, THROUGHPUT, P99, REQUEST_COUNT, REPLY_BYTES, HIT_RATIO];
+        let mut table = Table::new(&["", "system"]);
+        table.rows[0].extend(metrics.map(|metric| metric.label()));
+        table.rows[0].push("notes".to_owned());
         for row in &self.section.rows {
-            let mut cells = vec![row.scenario.text_of("test").to_owned(), row.system.clone()];
-            cells.extend(labels.map(|label| shown(row.value_of(label))));
+            let mut cells = vec![row.scenario.text(TEST).to_owned(), row.system.clone()];
+            cells.extend(metrics.map(|metric| shown(row.get(metric))));
             let invalid = row
                 .invalid
                 .iter()
@@ -461,54 +468,6 @@ impl<'a> Summary<'a> {
             folded.into_iter().flatten().collect(),
         ]
     }
-
-    pub(super) fn blocks(&self) -> Vec<Block> {
-        self.parts().into_iter().flatten().collect()
-    }
-
-    /// The summary for the terminal. It has the long tables only if there are few scenarios, or no speedups.
-    pub(super) fn text(&self) -> String {
-        let statements = self.statements().into_iter();
-        let mut text: String = statements
-            .map(|(lead, text)| format!("\n\n{lead}. {text}"))
-            .collect();
-        let [mut blocks, folded] = self.parts();
-        if self.lines.len() <= WORST || self.speedups().is_empty() {
-            blocks.extend(folded);
-        }
-        for Block { title, table, .. } in blocks {
-            text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
-        }
-        text
-    }
-
-    /// The summary for the documents, without the long tables.
-    pub(super) fn markdown(&self) -> String {
-        let mut text = String::new();
-        for (lead, sentences) in self.statements() {
-            text += &format!("\n**{lead}.** {sentences}\n");
-        }
-        let [open, _] = self.parts();
-        for Block { caption, table, .. } in open {
-            text.extend(table.map(|table| format!("\n{caption}:\n\n{}", table.markdown())));
-        }
-        text
-    }
-
-    pub(super) fn add_to(&self, page: &mut Page) {
-        for (lead, text) in self.statements() {
-            page.statement(lead, &text);
-        }
-        let [open, folded] = self.parts();
-        page.blocks(&open, false);
-        for Block { caption, table, .. } in folded {
-            page.folded(&caption, |page| {
-                if let Some(table) = &table {
-                    page.table(table);
-                }
-            });
-        }
-    }
 }
 
 /// The reason without the arguments that an error reply may quote: they can be long and binary.
@@ -565,7 +524,7 @@ mod tests {
                 ("redis-b", peers[1]),
             ] {
                 let mut row = row(&format!("test={test} group={group}"), system, CPU, &[us]);
-                row.detail(REPLY_BYTES, if test == "unlike" { us } else { 5.0 });
+                row.put(REPLY_BYTES, if test == "unlike" { us } else { 5.0 });
                 if (test, system) == ("errors", "dovetail") {
                     row.invalidate("ERR no");
                 }
@@ -584,9 +543,8 @@ mod tests {
     #[test]
     fn only_valid_rows_with_like_replies_are_compared_with_the_best_peer() {
         let section = section();
-        let summary = Summary::of(&section).unwrap();
-        assert_eq!(summary.speedups(), [0.25, 2.0, 8.0]);
-        let text = summary.text();
+        assert_eq!(Scenarios::of(&section).speedups(), [0.25, 2.0, 8.0]);
+        let text = of(&section).text();
         for part in [
             "5 of 6 ran",
             "3 are compared. In 1 ",
@@ -602,7 +560,7 @@ mod tests {
 
     #[test]
     fn each_group_counts_once_in_the_mean_of_groups() {
-        let table = Summary::of(&section()).unwrap().by_group();
+        let table = Scenarios::of(&section()).by_group();
         let line = "all groups, each counted once|2|1|0.250|2.12|4.00|1.00|-";
         assert_eq!(table.rows[2].join("|"), line);
     }

@@ -1,26 +1,27 @@
 //! The screen of `persistence`: the cheapest backend for each loss that an application can bear.
 
-use super::baseline::{Baseline, saves_enough};
-use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
-use super::{
-    Advice, Screen, directives_of, listed, name_cell, rounded, with_short_names, with_unit,
-};
-use crate::benchmarks::persistence::NAME;
+use crate::benchmarks::common::{BYTES, KEYS};
 use crate::benchmarks::persistence::period::{
     CPU, NO_DATASET, P50, RESTART, REWRITE_INTERVAL, SAVE_MB, SCALED_SAVE, WRITTEN,
 };
 use crate::benchmarks::persistence::power_failure::{
     Loss, TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE,
 };
+use crate::benchmarks::persistence::{NAME, PERIOD, WRITE_RATE};
 use crate::benchmarks::replay::{self, SAMPLE};
 use crate::parameters::owned;
-use crate::record::{Row, Section};
+use crate::record::{Metric, Row, Section};
+use crate::report::screen::baseline::{Baseline, saves_enough};
+use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
+use crate::report::screen::{
+    Advice, Screen, directives_of, listed, name_cell, rounded, with_short_names, with_unit,
+};
 use crate::report::{Table, thousands};
 
 /// A column of the table, by which backends are also chosen.
 struct Cost {
     heading: &'static str,
-    label: &'static str,
+    metric: Metric,
     unit: &'static str,
     /// Converts the metric to that unit, given the seconds of a period.
     factor: fn(f64) -> f64,
@@ -30,10 +31,10 @@ struct Cost {
 
 #[rustfmt::skip]
 static COSTS: [Cost; 4] = [
-    Cost { heading: "write latency", label: P50, unit: "us", factor: |_| 1.0, negligible: 15.0 },
-    Cost { heading: "CPU time", label: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 1.0 },
-    Cost { heading: "disk writes", label: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 60.0 },
-    Cost { heading: "restart", label: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.5 },
+    Cost { heading: "write latency", metric: P50, unit: "us", factor: |_| 1.0, negligible: 15.0 },
+    Cost { heading: "CPU time", metric: CPU, unit: "% of a core", factor: |period| 100.0 / period, negligible: 1.0 },
+    Cost { heading: "disk writes", metric: WRITTEN, unit: "MB/min", factor: |period| 60.0 / period, negligible: 60.0 },
+    Cost { heading: "restart", metric: RESTART, unit: "s", factor: |_| 1e-3, negligible: 0.5 },
 ];
 
 /// Accepting a larger loss must divide some cost by at least this factor.
@@ -64,11 +65,11 @@ const NO_DISK: &str = "No verdict: the kernel counts no written bytes in this di
 
 impl Cost {
     fn factor(&self, row: &Row) -> f64 {
-        (self.factor)(row.scenario.number_of("period"))
+        (self.factor)(row.scenario.get(PERIOD))
     }
 
     fn of(&self, row: &Row) -> Option<f64> {
-        Some(row.value_of(self.label)? * self.factor(row))
+        Some(row.get(self.metric)? * self.factor(row))
     }
 
     fn text(&self, row: &Row) -> String {
@@ -78,8 +79,8 @@ impl Cost {
     /// The factor by which `row` is cheaper than `other`, if the difference is certain and not negligible.
     fn lead(&self, row: &Row, other: &Row) -> Option<f64> {
         let matters = self.of(other)? - self.of(row)? >= self.negligible;
-        let ratio = cost_ratio(other, row, self.label)?;
-        (matters && saves_enough(row, other, self.label)).then_some(ratio.estimate)
+        let ratio = cost_ratio(other, row, self.metric)?;
+        (matters && saves_enough(row, other, self.metric)).then_some(ratio.estimate)
     }
 
     /// Such as "the write latency from 500 us to 80 us".
@@ -119,7 +120,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     explanation.push(rule(&rows, &baseline));
     let chart = [&COSTS[0], &COSTS[2]].map(|cost| {
         let title = format!("{} ({})", crate::report::capital(cost.heading), cost.unit);
-        bars(&title, &rows, (cost.label, cost.factor(first)), &advice)
+        bars(&title, &rows, (cost.metric, cost.factor(first)), &advice)
     });
     Some(Screen {
         caption: caption(section, first),
@@ -129,7 +130,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         intervals: Intervals::of(
             &rows,
             &advice,
-            &COSTS.each_ref().map(|cost| (cost.heading, cost.label)),
+            &COSTS.each_ref().map(|cost| (cost.heading, cost.metric)),
         ),
         chart: chart.into(),
         advice,
@@ -174,7 +175,7 @@ fn obstacle(rows: &[Row]) -> Option<String> {
             format!("No verdict: {why}.")
         }));
     }
-    let is_in_memory = rows.iter().all(|row| row.value_of(SAVE_MB) == Some(0.0));
+    let is_in_memory = rows.iter().all(|row| row.get(SAVE_MB) == Some(0.0));
     is_in_memory.then(|| NO_DISK.to_owned())
 }
 
@@ -261,7 +262,7 @@ impl<'a> Adviser<'a> {
             None => ("The default", DEFAULT_SAVE_RULES),
         };
 
-        let period = row.scenario.number_of("period").ceil();
+        let period = row.scenario.get(PERIOD).ceil();
         let loss = match longest_unsaved(rules) {
             Some(seconds) if f64::from(seconds) <= period => return None,
             Some(seconds) => format!("up to {} s of writes", thousands(&seconds.to_string())),
@@ -305,7 +306,7 @@ impl<'a> Adviser<'a> {
         // A server that takes snapshots already may have other save rules.
         let is_kept = self.baseline.is(row) && self.loss_of_save_rules().is_none();
         let choice = if matches!(Loss::of(row), Some(Loss::SinceSave(_))) && !is_kept {
-            let period = row.scenario.number_of("period").ceil();
+            let period = row.scenario.get(PERIOD).ceil();
             format!("use {}, with a save every {period} s", row.system)
         } else {
             self.baseline.choose(row)
@@ -394,10 +395,7 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
         lines.push("save \"\"".to_owned());
     } else {
         lines.push("appendonly no".to_owned());
-        lines.push(format!(
-            "save {} 1",
-            row.scenario.number_of("period").ceil()
-        ));
+        lines.push(format!("save {} 1", row.scenario.get(PERIOD).ceil()));
     }
 
     for (name, default) in RESETS {
@@ -420,7 +418,8 @@ fn loss_text(row: &Row) -> String {
 }
 
 fn caption(section: &Section, row: &Row) -> String {
-    let [rate, bytes, keys] = ["rate", "bytes", "keys"].map(|param| row.scenario.in_words(param));
+    let [rate, bytes, keys] = [WRITE_RATE.untyped(), BYTES.untyped(), KEYS.untyped()]
+        .map(|param| row.scenario.in_words(param));
     match replay::caption(section) {
         Some(replayed) => replayed.to_owned(),
         None => format!(
@@ -450,7 +449,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     if has("rdb") {
         backends.push(format!(
             "rdb writes a snapshot of all data every {} s.",
-            first.scenario.text_of("period")
+            first.scenario.text(PERIOD)
         ));
     }
     if has("aof") {
@@ -468,7 +467,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
     let mut columns =
         "\"Can lose\" is the worst case on this disk, checked with an emulated power failure. The latency is a median.".to_owned();
-    if rows.iter().any(|row| row.metric(RESTART).is_some()) {
+    if rows.iter().any(|row| row.series(RESTART).is_some()) {
         columns += " The restart loads a log that is halfway to its next rewrite.";
     }
     columns += &scaling(rows);
@@ -483,7 +482,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
 /// The sentences that say how the costs of a minute were found.
 fn scaling(rows: &[Row]) -> String {
-    let sample = rows[0].scenario.number_of(SAMPLE.name);
+    let sample = rows[0].scenario.get(SAMPLE).as_secs_f64();
     let cycles = if sample.fract() == 0.0 {
         "with whole cycles of syncs"
     } else {
@@ -493,7 +492,7 @@ fn scaling(rows: &[Row]) -> String {
         " CPU time and disk writes are scaled from {sample} s of traffic, {cycles}, and include the snapshots"
     );
 
-    text += &match rows.iter().find_map(|row| row.value_of(REWRITE_INTERVAL)) {
+    text += &match rows.iter().find_map(|row| row.get(REWRITE_INTERVAL)) {
         Some(minutes @ ..120.0) => format!(
             " and a rewrite of the log every {} minutes.",
             rounded(minutes)
@@ -516,23 +515,23 @@ fn scaling(rows: &[Row]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disturbed, drifting, recorded, text_in, text_of};
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
     use crate::record::row::row;
+    use crate::report::screen::testing::{disturbed, drifting, recorded, text_in, text_of};
 
     /// A backend on a drifting machine, whose latency has this relative `noise`.
     fn backend(name: &str, loss: Loss, p50: f64, noise: f64, written: f64) -> Row {
         let latencies = drifting(8, p50, noise);
         let mut row = row("period=60 sample=1", name, P50, &latencies);
         for _ in latencies {
-            row.lower_is_better(WRITTEN, written);
+            row.put(WRITTEN, written);
         }
 
         let lost_ms = 1e3 * loss.seconds().unwrap();
-        row.detail(LOST, lost_ms);
-        row.detail(LOST_MS, lost_ms);
-        row.detail(KEPT, f64::from(matches!(loss, Loss::SinceSync(_))));
+        row.put(LOST, lost_ms);
+        row.put(LOST_MS, lost_ms);
+        row.put(KEPT, f64::from(matches!(loss, Loss::SinceSync(_))));
         row
     }
 
@@ -696,7 +695,7 @@ mod tests {
     fn a_directory_in_memory_or_an_unfaithful_replay_gives_no_verdict() {
         let mut rows = ["a", "b"].map(|name| backend(name, Loss::Nothing, 1.0, 0.0, 1.0));
         for row in &mut rows {
-            row.detail(SAVE_MB, 0.0);
+            row.put(SAVE_MB, 0.0);
         }
         assert_eq!(obstacle(&rows).unwrap(), NO_DISK);
 

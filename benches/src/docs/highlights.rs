@@ -8,7 +8,7 @@ use crate::benchmarks::expiry::STALL;
 use crate::benchmarks::{real_work, requests};
 use crate::measure::is_noise;
 use crate::notes::Results;
-use crate::record::{Row, Section, distinct};
+use crate::record::{Metric, Row, Section, Unit, distinct};
 use crate::report::comparison::{Comparison, Line, Score, comparison_by};
 use crate::report::{Table, number, thousands};
 use crate::server::Kind;
@@ -21,10 +21,11 @@ struct Highlight {
     /// The parameters of the scenario, such as `workload=get pipeline=16`. If several scenarios match, the table shows the
     /// last one that all servers sustained.
     selector: &'static str,
-    metric: &'static str,
+    metric: Metric,
 }
 
-const RSS: &str = "RSS per key, bytes";
+const RSS: Metric = Metric::lower_is_better("RSS per key", Unit::Bytes);
+const P50: Metric = Metric::lower_is_better("p50 latency", Unit::Micros);
 
 #[rustfmt::skip]
 const HIGHLIGHTS: &[Highlight] = &[
@@ -37,7 +38,7 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash", metric: real_work::MEMORY },
     Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: requests::CPU },
     Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: requests::CPU },
-    Highlight { title: "{rate} pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "workload=set", metric: "p50 latency, us" },
+    Highlight { title: "{rate} pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "workload=set", metric: P50 },
     Highlight { title: "300,000 keys expire at once (longest stall, ms)", section: "expiry", selector: "jitter=0", metric: STALL },
     Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },
 ];
@@ -101,15 +102,15 @@ fn shown(report: &[Published]) -> impl Iterator<Item = (&'static Highlight, &Pub
 }
 
 /// The offered load of a highlight's scenario, or 0 in a closed loop, and the score of each column.
-fn measurement(section: &Section, highlight: &Highlight) -> Option<(u32, Vec<Option<Score>>)> {
+fn measurement(section: &Section, highlight: &Highlight) -> Option<(f64, Vec<Option<Score>>)> {
     let rows = Results(&section.rows).selected(highlight.selector);
     let rows: Vec<Row> = rows.cloned().collect();
-    let comparison = comparison_by(&rows, highlight.metric)?;
+    let comparison = comparison_by(&rows, &highlight.metric.label())?;
 
     let mut lines = comparison.lines.iter().rev();
     lines.find_map(|line| {
         Some((
-            line.scenario.u32_of("rate"),
+            line.scenario.number("rate").unwrap_or_default(),
             exact_scores(&comparison, line)?,
         ))
     })

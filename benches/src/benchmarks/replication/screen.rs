@@ -2,29 +2,32 @@
 //!
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
-use super::baseline::{Baseline, WORTH_A_CHANGE_PERCENT, saves_enough};
-use super::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
-use super::{Advice, Screen, directives_of, figure, listed, name_cell, with_short_names};
 use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::link::LINK_ACK;
 use crate::benchmarks::replication::modes::{
-    LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, READ_LATENCY, THROUGHPUT, UNDELAYED,
+    BROKER, DELAY, LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, RATE, READ_LATENCY,
+    REPLICA_COUNT, THROUGHPUT, UNDELAYED,
 };
 use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
 use crate::plugins::{DURABLE, LEASE, LOG, WAIT};
-use crate::record::{Row, Section, distinct};
+use crate::record::{Metric, Row, Section, distinct};
 use crate::report::Table;
+use crate::report::screen::baseline::{Baseline, WORTH_A_CHANGE_PERCENT, saves_enough};
+use crate::report::screen::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
+use crate::report::screen::{
+    Advice, Screen, directives_of, figure, listed, name_cell, with_short_names,
+};
 use crate::server::Kind;
 
-const WRITE: (&str, &str) = ("write (ms)", LATENCY);
-const READ: (&str, &str) = ("read (ms)", READ_LATENCY);
-const BUILT_IN_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
+const WRITE: (&str, Metric) = ("write (ms)", LATENCY);
+const READ: (&str, Metric) = ("read (ms)", READ_LATENCY);
+const BUILT_IN_COLUMNS: [(&str, Metric); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
 /// The lag comes from the benchmark's own writes, so a recording has none.
-const RECORDED_COLUMNS: [(&str, &str); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
+const RECORDED_COLUMNS: [(&str, Metric); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 /// Only outside links have these.
-const LINK_COLUMNS: [(&str, &str); 2] = [("link ack (ms)", LINK_ACK), ("writes/s", THROUGHPUT)];
+const LINK_COLUMNS: [(&str, Metric); 2] = [("link ack (ms)", LINK_ACK), ("writes/s", THROUGHPUT)];
 
 const ONLY_LINKS: &str = "No verdict: links are for experiments, and promise nothing about reads, restarts or failovers.";
 const ABOUT_LINKS: &str = "A link alone does not delay replies. With LINK+MODE, the reply to a write waits until the link \
@@ -63,7 +66,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     };
     // In a closed loop, each mode runs at another load.
-    if scenario.u32_of("rate") == 0 {
+    if scenario.get(RATE) == 0 {
         return None;
     }
 
@@ -74,13 +77,13 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     explanation.push(baseline.rule(&rows, "of the latency"));
     explanation.extend((!advice.choices.is_empty()).then(|| ABOUT_HOSTS.to_owned()));
 
-    let mut columns = match scenario.given(WORKLOAD.name) {
+    let mut columns = match scenario.get(WORKLOAD) {
         Some(_) => RECORDED_COLUMNS.to_vec(),
         None => BUILT_IN_COLUMNS.to_vec(),
     };
     columns.extend(LINK_COLUMNS);
-    columns.retain(|(_, label)| rows.iter().any(|row| row.metric(label).is_some()));
-    let chart = match scenario.given(WORKLOAD.name) {
+    columns.retain(|&(_, metric)| rows.iter().any(|row| row.series(metric).is_some()));
+    let chart = match scenario.get(WORKLOAD) {
         Some(_) => vec![("Time of an average request (ms)", MEAN_LATENCY)],
         None => vec![
             ("Time of a write (ms)", LATENCY),
@@ -95,7 +98,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         intervals: Intervals::of(&rows, &advice, &columns),
         chart: chart
             .iter()
-            .map(|(title, label)| bars(title, &rows, (label, 1.0), &advice))
+            .map(|&(title, metric)| bars(title, &rows, (metric, 1.0), &advice))
             .collect(),
         advice,
         rows,
@@ -121,7 +124,7 @@ fn has_ack(row: &Row, ack: &str) -> bool {
 }
 
 fn has_outside_link(row: &Row) -> bool {
-    row.metric(LINK_ACK).is_some()
+    row.series(LINK_ACK).is_some()
 }
 
 /// Whether the mode has enough valid failures, on the same network as the others.
@@ -135,23 +138,25 @@ fn is_safe(row: &Row) -> bool {
 
 /// The median would hide a loss in a few of the failures.
 fn mean_loss(row: &Row) -> Option<f64> {
-    let losses = &row.metric(LOST)?.values;
+    let losses = &row.series(LOST)?.values;
     Some(losses.iter().sum::<f64>() / losses.len() as f64)
 }
 
 /// The figure in which `row` is notably faster than `other`. For a recording, the mix of its reads and writes must gain too.
-fn gain(row: &Row, other: &Row) -> Option<&'static str> {
+fn gain(row: &Row, other: &Row) -> Option<Metric> {
     // A single stall can spoil the mean of a round, so the medians may supply the certainty.
-    let labels: &[_] = match cost_ratio(row, other, MEAN_LATENCY) {
+    let metrics: &[_] = match cost_ratio(row, other, MEAN_LATENCY) {
         Some(_) if saves_enough(row, other, MEAN_LATENCY) => return Some(MEAN_LATENCY),
         Some(mix) if 100.0 * (1.0 - mix.estimate) < WORTH_A_CHANGE_PERCENT => return None,
         _ => &[LATENCY, READ_LATENCY],
     };
-    let loses = labels.iter().any(|label| saves_enough(other, row, label));
-    labels
+    let loses = metrics
+        .iter()
+        .any(|&metric| saves_enough(other, row, metric));
+    metrics
         .iter()
         .copied()
-        .find(|label| !loses && saves_enough(row, other, label))
+        .find(|&metric| !loses && saves_enough(row, other, metric))
 }
 
 /// Of the rows that meet a need: the baseline or else the `usual` mode, unless another is faster, and neither lags nor loses more.
@@ -169,8 +174,8 @@ fn best<'a>(
     rows.into_iter().reduce(|best, row| {
         let mut costs = [LAG, LOST].into_iter();
         // `all` is behind in availability, which is not measured here.
-        let loses =
-            has_ack(row, "all") || (!is_safe(row) && costs.any(|label| is_ahead(best, row, label)));
+        let loses = has_ack(row, "all")
+            || (!is_safe(row) && costs.any(|metric| is_ahead(best, row, metric)));
         if baseline.allows_change && gain(row, best).is_some() && !loses {
             row
         } else {
@@ -180,16 +185,16 @@ fn best<'a>(
 }
 
 /// Such as "a read takes 0.1 ms instead of 2.3 ms".
-fn contrast(row: &Row, other: &Row, label: &str) -> String {
-    let request = match label {
+fn contrast(row: &Row, other: &Row, metric: Metric) -> String {
+    let request = match metric {
         MEAN_LATENCY => "an average request",
         READ_LATENCY => "a read",
         _ => "a write",
     };
     format!(
         "{request} takes {} ms instead of {} ms",
-        figure(row, label),
-        figure(other, label)
+        figure(row, metric),
+        figure(other, metric)
     )
 }
 
@@ -279,18 +284,18 @@ fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
 
 /// A sentence on how much faster `row` is than `other`, after a space. Empty unless that is certain and notable.
 fn advantage(row: &Row, other: &Row) -> String {
-    gain(row, other).map_or_else(String::new, |label| {
+    gain(row, other).map_or_else(String::new, |metric| {
         format!(
             " Compared with {}, {}.",
             other.system,
-            contrast(row, other, label)
+            contrast(row, other, metric)
         )
     })
 }
 
 fn directives(section: &Section, row: &Row) -> Vec<String> {
     let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
-    let selecting = mode.map(|mode| ack::directives(mode, row.scenario.usize_of("replicas")));
+    let selecting = mode.map(|mode| ack::directives(mode, row.scenario.get(REPLICA_COUNT)));
     [
         directives_of(section, row, &[]),
         selecting.unwrap_or_default(),
@@ -299,7 +304,11 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
 }
 
 fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
-    let [rate, replicas, delay] = ["rate", "replicas", "delay"].map(|name| scenario.text_of(name));
+    let [rate, replicas, delay] = [
+        scenario.text(RATE),
+        scenario.text(REPLICA_COUNT),
+        scenario.text(DELAY),
+    ];
     let load = match replay::caption(section) {
         Some(replayed) => replayed.to_owned(),
         None => format!("Clients sent {rate} writes per second."),
@@ -315,11 +324,11 @@ fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
 
 /// What a failure takes. For a recording it is a time, because the benchmark has found it with writes at another rate.
 fn loss(row: &Row) -> String {
-    let milliseconds = |writes| 1e3 * writes / row.scenario.number_of("rate");
+    let milliseconds = |writes| 1e3 * writes / f64::from(row.scenario.get(RATE));
     match mean_loss(row) {
         None => "not measured".to_owned(),
         Some(0.0) => "nothing".to_owned(),
-        Some(writes) if row.scenario.given(WORKLOAD.name).is_some() => {
+        Some(writes) if row.scenario.get(WORKLOAD).is_some() => {
             format!("the last {} ms", milliseconds(writes).ceil())
         }
         Some(..1.5) => "about 1 write".to_owned(),
@@ -327,14 +336,14 @@ fn loss(row: &Row) -> String {
     }
 }
 
-fn table(rows: &[Row], columns: &[(&str, &str)], baseline: &Baseline) -> Table {
+fn table(rows: &[Row], columns: &[(&str, Metric)], baseline: &Baseline) -> Table {
     let mut header = vec!["", "the failure lost"];
     header.extend(columns.iter().map(|(heading, _)| *heading));
 
     let mut table = Table::new(&header);
     for row in rows {
         let mut cells = vec![baseline.marked(&name_cell(row)), loss(row)];
-        cells.extend(columns.iter().map(|(_, label)| figure(row, label)));
+        cells.extend(columns.iter().map(|&(_, metric)| figure(row, metric)));
         table.row(cells);
     }
     table
@@ -347,8 +356,8 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
     let mut columns =
         "The times of a write and of a read are medians, from sending it to its reply.".to_owned();
-    let has_lag = rows.iter().any(|row| row.metric(LAG).is_some());
-    if has_lag && rows[0].scenario.given(WORKLOAD.name).is_none() {
+    let has_lag = rows.iter().any(|row| row.series(LAG).is_some());
+    if has_lag && rows[0].scenario.get(WORKLOAD).is_none() {
         columns += " The lag is the time until a replica has a write.";
     }
     let mut remark = |applies: &dyn Fn(&Row) -> bool, text: &str| {
@@ -366,7 +375,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
         "lost nothing here, but without a guarantee",
     );
     remark(
-        &|row| has_ack(row, LOG) && row.scenario.given("broker").is_none(),
+        &|row| has_ack(row, LOG) && row.scenario.get(BROKER).is_none(),
         "ran with an emulated broker",
     );
     remark(
@@ -386,9 +395,9 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disturbed, recorded, text_in, text_of};
     use super::*;
     use crate::record::row::row;
+    use crate::report::screen::testing::{disturbed, recorded, text_in, text_of};
 
     /// A mode, with its write latency, read latency, lag and loss.
     type Measured = (&'static str, [f64; 4]);
@@ -400,8 +409,8 @@ mod tests {
         let rows = measured.iter().map(|&(ack, values)| {
             let mut row = row("rate=2k replicas=2 delay=1", ack, "", &[]);
             row.settings.push(format!("ack={ack}"));
-            for (label, value) in [LATENCY, READ_LATENCY, LAG, LOST].into_iter().zip(values) {
-                (0..8).for_each(|_| row.lower_is_better(label, value));
+            for (metric, value) in [LATENCY, READ_LATENCY, LAG, LOST].into_iter().zip(values) {
+                (0..8).for_each(|_| row.put(metric, value));
             }
             if ["quorum", "all", LEASE, DURABLE].contains(&ack) {
                 row.note(LINEARIZABLE);
@@ -459,7 +468,7 @@ mod tests {
     #[test]
     fn a_link_is_never_advised_and_does_not_spoil_the_verdict() {
         let mut rows = rows(&[("mine+link", [0.01, 0.01, 0.01, 0.0]), ASYNC, QUORUM]);
-        rows[0].lower_is_better(LINK_ACK, 0.01);
+        rows[0].put(LINK_ACK, 0.01);
         rows[0].note(UNDELAYED);
         let text = text_of(screen, &rows);
         assert!(
@@ -490,7 +499,7 @@ mod tests {
         for (mean, advice) in [(2.0, "use quorum"), (0.5, "use lease")] {
             let mut rows = rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]);
             for (row, mean) in rows.iter_mut().zip([2.0, mean]) {
-                (0..8).for_each(|_| row.lower_is_better(MEAN_LATENCY, mean));
+                (0..8).for_each(|_| row.put(MEAN_LATENCY, mean));
             }
             assert!(text_of(screen, &rows).contains(advice));
         }
@@ -500,8 +509,8 @@ mod tests {
     fn one_stall_does_not_hide_the_gain_of_a_lease() {
         let mut rows = rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]);
         for lease in [1.3, 1.3, 1.3, 1.3, 1.3, 1.3, 1.3, 2.1] {
-            rows[0].lower_is_better(MEAN_LATENCY, 2.0);
-            rows[1].lower_is_better(MEAN_LATENCY, lease);
+            rows[0].put(MEAN_LATENCY, 2.0);
+            rows[1].put(MEAN_LATENCY, lease);
         }
         let text = text_of(screen, &rows);
         assert!(text.contains("use lease"), "{text}");
@@ -511,7 +520,7 @@ mod tests {
     #[test]
     fn one_loss_noise_or_an_unfaithful_replay_prevent_the_advice() {
         let mut lossy = rows(&[ASYNC, QUORUM]);
-        lossy[1].lower_is_better(LOST, 1.0);
+        lossy[1].put(LOST, 1.0);
         assert!(!text_of(screen, &lossy).contains("use quorum"));
 
         let mut noisy = rows(&[ASYNC, QUORUM]);

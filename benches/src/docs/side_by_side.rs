@@ -5,7 +5,6 @@ use crate::report::bars;
 use crate::report::blocks::shortened;
 use crate::report::comparison::comparisons;
 use crate::report::export::file_name;
-use crate::report::page::chart_file;
 use crate::report::{INVALID, Table, capital, curves, number, thousands, timeline};
 
 /// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
@@ -27,7 +26,7 @@ pub(super) fn table(section: &Section) -> Table {
                 if row.is_some_and(|row| row.invalid.is_some()) {
                     return INVALID.to_owned();
                 }
-                let value = row.and_then(|row| row.value_of(label));
+                let value = row.and_then(|row| row.value_labeled(label));
                 value.map_or_else(String::new, |value| match kind {
                     MetricKind::Sum => thousands(&value.to_string()),
                     _ => thousands(&number(value)),
@@ -76,7 +75,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
             let text = capital(&title);
             html += &format!("<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
             chart.title = text;
-            files.push((format!("docs/figures/{file}.svg"), chart_file(&chart)));
+            files.push((format!("docs/figures/{file}.svg"), chart.file()));
         }
     }
 

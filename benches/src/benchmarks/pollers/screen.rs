@@ -2,20 +2,20 @@
 
 use dovetail_backends::poller::{AUTO, STANDARD};
 
-use super::baseline::{Baseline, saves_enough};
-use super::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
-use super::{
-    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
-};
 use crate::benchmarks::pollers::{Load, P50, P99, PER_WAKEUP, SYSCALLS};
 use crate::benchmarks::replay::{self, RECORDED_REQUESTS};
 use crate::benchmarks::requests::CPU;
 use crate::measure::{Ratio, Verdict};
 use crate::null::THREADS;
 use crate::plugins;
-use crate::record::{Row, Section, distinct};
+use crate::record::{Metric, Row, Section, distinct};
 use crate::report::bars::Group;
 use crate::report::blocks::common_parameters;
+use crate::report::screen::baseline::{Baseline, saves_enough};
+use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
+use crate::report::screen::{
+    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
+};
 use crate::report::{INVALID, Table};
 use crate::server::Kind;
 
@@ -102,7 +102,8 @@ fn by_load(section: &Section, rows: &[Row]) -> Vec<Results> {
     let common = common_parameters(section);
     let of_scenario = |scenario| {
         let load = Load::of(scenario);
-        let varied = scenario.only(|param| param != "load" && common.given(param).is_none());
+        let varied =
+            scenario.only(|param| param != super::LOAD.name && common.given(param).is_none());
         let mut name = vec![load.map_or("the recording", |load| load.title).to_owned()];
         name.extend(
             load.map(|_| varied.short_name())
@@ -252,22 +253,22 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
 /// A line for each load, and a column for each system. The loads of each deciding metric have a heading.
 fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline) -> Table {
     let mut table = Table { rows: Vec::new() };
-    for label in distinct(loads.iter().map(Results::judged_by)) {
+    for metric in distinct(loads.iter().map(Results::judged_by)) {
         if !table.rows.is_empty() {
             table.row(Vec::new());
         }
         let names = systems.iter().map(|system| baseline.marked(system));
         table.row(
-            [heading(label).to_owned()]
+            [heading(metric).to_owned()]
                 .into_iter()
                 .chain(names)
                 .collect(),
         );
 
-        for results in loads.iter().filter(|results| results.judged_by() == label) {
+        for results in loads.iter().filter(|results| results.judged_by() == metric) {
             let cell = |system: &&str| match results.row(system) {
                 Some(row) if row.invalid.is_some() => INVALID.to_owned(),
-                row => with_unit(row.and_then(|row| row.value_of(label)), "us"),
+                row => with_unit(row.and_then(|row| row.get(metric)), "us"),
             };
             table.row(
                 [results.name.clone()]
@@ -280,8 +281,8 @@ fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline) -> Table {
     table
 }
 
-fn heading(label: &str) -> &'static str {
-    match label {
+fn heading(metric: Metric) -> &'static str {
+    match metric {
         P99 => "wait of the slowest 1 % of reads",
         _ => "server CPU time per request",
     }
@@ -332,7 +333,7 @@ fn reason_for_largest_loss(loads: &[Results], system: &str) -> Option<String> {
 }
 
 impl Results {
-    fn judged_by(&self) -> &'static str {
+    fn judged_by(&self) -> Metric {
         self.load.map_or(CPU, |load| load.judged_by)
     }
 
@@ -358,8 +359,7 @@ impl Results {
 
     /// A line for each system.
     fn table(&self, baseline: &Baseline) -> Table {
-        let share_of_core =
-            |row: &Row| Some(row.value_of(CPU)? * row.value_of(RECORDED_REQUESTS)? / 1e4);
+        let share_of_core = |row: &Row| Some(row.get(CPU)? * row.get(RECORDED_REQUESTS)? / 1e4);
         let second = if self.load.is_some() {
             "slowest 1 %"
         } else {
@@ -376,12 +376,12 @@ impl Results {
         for row in &self.rows {
             table.row(vec![
                 baseline.marked(&name_cell(row)),
-                with_unit(row.value_of(CPU), "us"),
+                with_unit(row.get(CPU), "us"),
                 match self.load {
-                    Some(_) => with_unit(row.value_of(P99), "us"),
+                    Some(_) => with_unit(row.get(P99), "us"),
                     None => with_unit(share_of_core(row), "%"),
                 },
-                with_unit(row.value_of(P50), "us"),
+                with_unit(row.get(P50), "us"),
                 figure(row, SYSCALLS),
             ]);
         }
@@ -425,12 +425,12 @@ impl Results {
         let better = ranking.others.iter().map(|(row, _)| *row).filter(is_better);
         let rivals = Vec::from_iter(better.chain(leaders.iter().copied()));
 
-        let differs = |label, is_notable: fn(f64, f64) -> bool| {
-            let own = row.value_of(label)?;
-            let mut values = rivals.iter().map(|rival| rival.value_of(label));
+        let differs = |metric, is_notable: fn(f64, f64) -> bool| {
+            let own = row.get(metric)?;
+            let mut values = rivals.iter().map(|rival| rival.get(metric));
             let stands_out = values.all(|value| value.is_some_and(|value| is_notable(own, value)));
             let best = ranking.best;
-            let against = format!("against {} with {}", figure(best, label), best.system);
+            let against = format!("against {} with {}", figure(best, metric), best.system);
             stands_out.then(|| (rounded(own), against))
         };
         let is_higher = |own, other| own > NOTABLE * other;
@@ -462,9 +462,9 @@ fn scans(row: &Row) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{disturbed, drifting, recorded, text_in};
     use super::*;
     use crate::record::row::row;
+    use crate::report::screen::testing::{disturbed, drifting, recorded, text_in};
 
     /// A load, a poller, its relative CPU time, the noise of that, and its system calls.
     type Measured = (&'static str, &'static str, f64, f64, f64);
@@ -477,8 +477,8 @@ mod tests {
         let rows = measured.iter().map(|&(load, poller, cost, noise, calls)| {
             let values = drifting(rounds, cost, noise);
             let mut row = row(&format!("load={load}"), poller, CPU, &values);
-            row.detail(SYSCALLS, calls);
-            row.detail(PER_WAKEUP, 1.0);
+            row.put(SYSCALLS, calls);
+            row.put(PER_WAKEUP, 1.0);
             row
         });
         text_in(section, screen, &Vec::from_iter(rows))
