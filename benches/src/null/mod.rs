@@ -15,8 +15,9 @@ use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_config::BackendParameters;
 use dovetail_resp::{HeaderError, ReplyBuf, split_header};
 use dovetail_seam::host::LoopHost;
-use dovetail_seam::machine::{Action, Machine, Outbox};
+use dovetail_seam::machine::{Action, LoopCounters, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, OpenOptions, SystemError};
+use dovetail_testkit::Value;
 
 pub(crate) use self::threads::THREADS;
 use crate::plugins;
@@ -37,8 +38,16 @@ const BACKLOG: u32 = 511;
 /// The poller reserves memory for this many clients at the start.
 const EXPECTED: usize = 64;
 
+/// The length of a value before the first SET.
+const FIRST_VALUE_BYTES: usize = 16;
+
+/// The request for the counters. It arrives alone, so the other requests need not be searched for it.
+const INFO: &[u8] = b"*2\r\n$4\r\nINFO\r\n$10\r\neverything\r\n";
+
 /// Serves on `port` of 127.0.0.1 until the process is killed.
 pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
+    let (_, most) = sys::process::descriptor_limit();
+    sys::process::raise_descriptor_limit(most)?;
     if poller == THREADS {
         return threads::serve(port);
     }
@@ -97,12 +106,11 @@ struct Connection {
 }
 
 impl Default for NullResponder {
-    /// A responder that answers GET with 16 bytes, until a SET sends a value of another length.
     fn default() -> Self {
         Self {
             connections: Vec::new(),
             ready: Vec::new(),
-            bulk: bulk(16),
+            bulk: bulk(FIRST_VALUE_BYTES),
         }
     }
 }
@@ -115,7 +123,11 @@ impl NullResponder {
         };
 
         let was_empty = reply.is_empty();
-        let outcome = if tail.is_empty() {
+        let outcome = if bytes == INFO && tail.is_empty() {
+            let LoopCounters { calls, waits, .. } = out.counters;
+            reply.tail().extend(info(calls.syscalls, waits));
+            Ok(())
+        } else if tail.is_empty() {
             let used = answer_all(bytes, &mut self.bulk, reply.tail());
             used.map(|used| tail.extend_from_slice(&bytes[used..]))
         } else {
@@ -298,6 +310,12 @@ fn header(bytes: &[u8], kind: u8, max: usize) -> Result<Option<(usize, usize)>, 
         Err(HeaderError::Incomplete) => Ok(None),
         _ => Err(MalformedRequest),
     }
+}
+
+/// The reply to [`INFO`], with the same names as the server's.
+fn info(syscalls: u64, waits: u64) -> Vec<u8> {
+    let text = format!("poller_syscalls:{syscalls}\r\npoller_waits:{waits}\r\n");
+    Value::bulk(&text).encode()
 }
 
 /// The reply to a GET: a value of `length` bytes.
