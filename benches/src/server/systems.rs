@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::select;
 use dovetail_config::{Config, Source, find};
 use serde::{Deserialize, Serialize};
 
 use super::peers;
 use super::remote::{Remote, Remotes};
+use crate::null::THREADS;
 use crate::plugins;
 
 /// The role of a measured system in a comparison: Dovetail, an unranked reference, or another server.
@@ -76,6 +78,13 @@ impl System {
         }
     }
 
+    /// The null responder with a thread per connection.
+    pub(crate) fn null_threads() -> Result<Self> {
+        let lab = std::env::current_exe().context("finding this program")?;
+        let kind = Kind::Null(THREADS.to_owned());
+        Ok(Self::new("null-threads", kind, [&*lab.to_string_lossy(), "null"]))
+    }
+
     /// Returns a copy with `options` added to its command line. If an option is given twice, the last value counts.
     pub(crate) fn with_options(
         &self,
@@ -109,6 +118,24 @@ impl System {
     /// Whether the system is known to be a single process. Otherwise its CPU time may be the sum of several nodes.
     pub(crate) fn is_one_process(&self) -> bool {
         self.remote.is_none() && self.shards <= 1
+    }
+
+    /// Whether the system can start from a folder of files.
+    pub(crate) fn takes_files(&self) -> bool {
+        self.remote.is_none() && self.shards == 0 && !self.kind.is_null()
+    }
+
+    /// Fails if the system's poller cannot serve this many clients.
+    pub(crate) fn ensure_room_for(&self, connections: usize) -> Result<()> {
+        let (Kind::Dovetail(poller) | Kind::Null(poller)) = &self.kind else {
+            return Ok(());
+        };
+        ensure!(
+            poller != "select" || connections < select::LIMIT,
+            "select ends at its limit of {} descriptors (FD_SETSIZE)",
+            select::LIMIT
+        );
+        Ok(())
     }
 
     /// The directives that the system is started with, each with its last value. Addresses, paths and secrets are left
@@ -179,7 +206,9 @@ impl System {
             };
             command.extend(more.into_iter().map(str::to_owned));
         }
-        command.extend_from_slice(&self.options);
+        if !self.kind.is_null() {
+            command.extend_from_slice(&self.options);
+        }
         command
     }
 }

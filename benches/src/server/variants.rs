@@ -8,16 +8,18 @@ use std::path::Path;
 
 use super::peers;
 use super::systems::{Kind, System};
-use crate::parameters::owned;
+use crate::null::THREADS;
+use crate::parameters::{Parameters, owned, values_of};
 use crate::plugins;
 use crate::record::distinct;
 
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
+const POLLER: &str = "poller";
 /// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
 const PARAMETERS: [&str; 9] = [
     SERVER,
-    "poller",
+    POLLER,
     "link",
     "persistence",
     "snapshot",
@@ -42,6 +44,16 @@ pub(crate) fn help() -> String {
 /// Whether the parameter `param` chooses or configures servers: it is a directive, or is listed in `PARAMETERS`.
 pub(crate) fn is_known(param: &str) -> bool {
     PARAMETERS.contains(&param) || find(param.as_bytes()).is_some()
+}
+
+/// Whether `params` name the null responder, as a server or by the model that only it has.
+pub(crate) fn names_null(params: &Parameters) -> bool {
+    let is_null = |prefix: &String| prefix.starts_with("null");
+    values_of(params, SERVER).iter().any(is_null) || names_threads(params)
+}
+
+fn names_threads(params: &Parameters) -> bool {
+    values_of(params, POLLER).iter().any(|name| name == THREADS)
 }
 
 /// Whether `system` is a result of `param=text` in [`combine`].
@@ -84,7 +96,7 @@ pub(crate) fn aof_options(kind: &str) -> Vec<&str> {
 /// Remote servers are always used, and beside them only the local ones that `server` names. The servers keep their files in `dir`.
 pub(crate) fn combine(
     systems: Vec<System>,
-    params: &[(String, Vec<String>)],
+    params: &Parameters,
     dir: &Path,
 ) -> Result<Vec<System>> {
     combine_asking(systems, params, dir, peers::directives_among)
@@ -93,7 +105,7 @@ pub(crate) fn combine(
 /// Like [`combine`]. `ask` returns those of some directives that a peer has.
 fn combine_asking(
     systems: Vec<System>,
-    params: &[(String, Vec<String>)],
+    params: &Parameters,
     dir: &Path,
     ask: impl Fn(&System, &[String]) -> Result<Vec<String>>,
 ) -> Result<Vec<System>> {
@@ -109,14 +121,14 @@ fn combine_asking(
     let directives = varied.iter().flat_map(|(_, values)| values);
     let directives = distinct(directives.filter_map(Value::directive));
 
-    let prefixes = params.iter().filter(|(param, _)| param == SERVER);
-    let prefixes: Vec<&String> = prefixes.flat_map(|(_, values)| values).collect();
+    let prefixes = values_of(params, SERVER);
     let takes_all = prefixes.is_empty() && systems.iter().all(|system| system.remote.is_none());
     let is_chosen = |system: &System| {
         let is_named = prefixes
             .iter()
-            .any(|prefix| system.name.starts_with(*prefix));
-        takes_all || is_named || system.remote.is_some()
+            .any(|prefix| system.name.starts_with(prefix));
+        let has_threads = names_threads(params) && system.kind == Kind::Null(THREADS.to_owned());
+        takes_all || is_named || has_threads || system.remote.is_some()
     };
 
     let mut all = Vec::new();
@@ -126,6 +138,9 @@ fn combine_asking(
                 .iter()
                 .any(|prefix| prefix.starts_with(&system.name));
         let mut supported = Vec::new();
+        let mut directives = directives.clone();
+        // Only another machine makes it worthwhile to compare the pollers of a Dovetail that runs as a peer.
+        directives.retain(|name| name != POLLER || system.remote.is_some());
         if system.kind == Kind::Peer && may_be_chosen && !directives.is_empty() {
             match ask(&system, &directives) {
                 Ok(answer) => supported = answer,
@@ -140,10 +155,10 @@ fn combine_asking(
         all.extend(variants_of(system, &varied, &supported));
     }
 
-    for prefix in &prefixes {
+    for prefix in prefixes {
         let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
         ensure!(
-            names.iter().any(|name| name.starts_with(*prefix)),
+            names.iter().any(|name| name.starts_with(prefix)),
             "no server's name begins with '{prefix}'; there are {}",
             names.join(", ")
         );
@@ -175,8 +190,11 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], supported: &[Strin
                 continue;
             }
 
-            // No reader expects a peer to have Dovetail's pollers.
-            if system.kind == Kind::Peer && *param != "poller" {
+            // Dovetail has no thread per connection, and no reader expects a peer to have Dovetail's pollers.
+            if *param == POLLER && matches!(system.kind, Kind::Dovetail(_)) {
+                continue;
+            }
+            if system.kind == Kind::Peer && *param != POLLER {
                 let remark =
                     format!("'{param}' does not apply to {name}, which is measured as it is");
                 system.remarks.push(remark);
@@ -199,6 +217,8 @@ struct Value {
 enum Effect {
     /// The name of the value selects the poller of Dovetail and of the null responder.
     Poller,
+    /// The null responder has a thread per connection in place of a poller.
+    Threads,
     /// The value adds these options to Dovetail only.
     DovetailOnly(Vec<String>),
     /// The value adds these options to Dovetail and to the other servers.
@@ -225,10 +245,11 @@ impl Value {
     /// Parses one value of the parameter `param`. `poller=all` and `persistence=all` give several.
     fn parse(param: &str, text: &str) -> Result<Vec<Self>> {
         let known: Vec<Self> = match param {
-            "poller" => plugins::backends()
+            POLLER => plugins::backends()
                 .pollers()
                 .iter()
                 .map(|row| Self::new(row.name, Effect::Poller))
+                .chain([Self::new(THREADS, Effect::Threads)])
                 .collect(),
             "persistence" if text == "all" => return Ok(persistence_modes()),
             "persistence" => {
@@ -263,15 +284,16 @@ impl Value {
             _ => return Self::of_directive(param, text),
         };
 
-        if (param, text) == ("poller", "all") {
-            let is_supported = |value: &Self| plugins::poller(&value.name).is_ok();
+        if (param, text) == (POLLER, "all") {
+            let is_supported =
+                |value: &Self| value.name == THREADS || plugins::poller(&value.name).is_ok();
             return Ok(known.into_iter().filter(is_supported).collect());
         }
         let Some(found) = known.iter().find(|value| value.name == text) else {
             let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
             bail!("unknown {param} '{text}'; known are {}", names.join(", "));
         };
-        if param == "poller" {
+        if matches!(found.effect, Effect::Poller) {
             plugins::poller(text)?;
         }
         Ok(vec![found.clone()])
@@ -324,6 +346,7 @@ impl Value {
     fn directive(&self) -> Option<String> {
         match &self.effect {
             Effect::Directive { name, .. } => Some(name.clone()),
+            Effect::Poller => Some(POLLER.to_owned()),
             _ => None,
         }
     }
@@ -332,8 +355,12 @@ impl Value {
     fn applied_to(&self, system: &System, supported: &[String]) -> Option<System> {
         let mut variant = system.clone();
         match (&self.effect, &mut variant.kind) {
-            (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
-                poller.clone_from(&self.name)
+            (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller))
+            | (Effect::Threads, Kind::Null(poller)) => poller.clone_from(&self.name),
+            // A remote server with this directive is Dovetail.
+            (Effect::Poller, Kind::Peer) if supported.iter().any(|name| name == POLLER) => {
+                variant = system.with_options(["--poller", &self.name]);
+                variant.kind = Kind::Dovetail(self.name.clone());
             }
             (Effect::Tls(is_tls), Kind::Dovetail(_) | Kind::Peer) => match &system.remote {
                 None => variant.is_tls = *is_tls,
@@ -476,6 +503,28 @@ mod tests {
                 .collect();
             assert_eq!(names.join(" "), expected);
         }
+    }
+
+    #[test]
+    fn only_the_null_responder_has_a_thread_per_connection() {
+        let names = |texts: &str| {
+            let epoll = || "epoll".to_owned();
+            let systems = vec![
+                System::new("dovetail", Kind::Dovetail(epoll()), ["server"]),
+                System::new("null", Kind::Null(epoll()), ["null"]),
+            ];
+            let params = crate::parameters::parse_parameters(texts.split(' ')).unwrap();
+            let variants = combine(systems, &params, Path::new(".")).unwrap();
+            let names: Vec<_> = variants.into_iter().map(|one| one.name).collect();
+            names.join(" ")
+        };
+        assert_eq!(names("poller=threads"), "null-threads");
+        assert_eq!(
+            names("poller=poll,threads server=dovetail"),
+            "dovetail-poll null-threads"
+        );
+        assert!(names("poller=all server=null").ends_with("null-select null-threads"));
+        assert!(!names("poller=all server=dovetail").contains("threads"));
     }
 
     #[test]
