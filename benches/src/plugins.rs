@@ -15,8 +15,8 @@ use dovetail_server::Backends;
 
 use crate::benchmarks::miss_ratio::reference::REFERENCES;
 use crate::benchmarks::persistence::sync_journal;
-use crate::benchmarks::replication::{ack, broker};
 use crate::benchmarks::vectors::indexes;
+use crate::server::{ack, broker};
 
 /// The value of the parameter `ack` for writes that are followed by WAIT.
 pub(crate) const WAIT: &str = "wait";

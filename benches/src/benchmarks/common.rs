@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::replication::ack;
 use super::requests::DISTRIBUTION;
 use crate::load::{
     CHANNEL, Client, Endpoint, Generator, KeyStream, Limit, Outcome, ReplyCounts, Requests, SET,
@@ -15,6 +14,7 @@ use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::row::{ALL_MISSED, GENERATOR_BOUND};
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
+use crate::server::ack;
 use std::time::Duration;
 
 const PER_WAKEUP: Metric = Metric::detail("ops/wakeup", Unit::Number);

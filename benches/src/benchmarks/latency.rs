@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::common::{self, BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, WORKLOAD};
 use super::replay::{self, Plan, Replay};
-use super::requests::{CPU, DISTRIBUTION, Filled, NULL, PRELOAD, RDB, prepare};
+use super::requests::{CPU, DISTRIBUTION, Filled, PRELOAD, prepare};
 use crate::load::{Arrivals, Limit, OpenOutcome, Schedule, WARM_UP, workload};
 use crate::measure::Usage;
 use crate::parameters::{Parameter, Scenario, parameters};
@@ -15,6 +15,7 @@ use crate::record::row::SATURATED_ROUNDS;
 use crate::record::{Metric, Row, Unit};
 use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
+use crate::server::{NULL, RDB};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "latency",

@@ -16,7 +16,7 @@ use crate::measure::Process;
 use crate::parameters::{Only, Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
-use crate::server::Target;
+use crate::server::Deployment;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "memory",
@@ -27,11 +27,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     params: parameters![SHAPE, KEYS, TRACKING, CORES,],
     rounds: 1,
     measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_target(&[])?
-                .watched(|server| keys(trial, server, row))
-        })
+        round.measure_each(|trial, row| trial.deploy()?.watched(|server| keys(trial, server, row)))
     },
     directives: &[("tracking-table-max-keys", Only::Without(TRACKING.name))],
     is_random: false,
@@ -98,7 +94,7 @@ const SHAPES: &[Shape] = &[
 ];
 
 /// Fills the server with keys of the scenario's shape, and reports how much it grows per key.
-fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
+fn keys(trial: Trial<'_>, server: &Deployment, row: &mut Row) -> Result<()> {
     let mut shapes = SHAPES.iter();
     let shape = shapes.find(|shape| shape.0 == trial.get(SHAPE));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
@@ -156,7 +152,7 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
 
 /// Lets `count` clients read all keys with `CLIENT TRACKING ON`. Each first reads them without tracking, so that its
 /// buffers do not count.
-fn track(server: &Target, keys: u32, count: u32, row: &mut Row) -> Result<()> {
+fn track(server: &Deployment, keys: u32, count: u32, row: &mut Row) -> Result<()> {
     let mut control = server.client()?;
     let mut receiver = server.client()?;
     // By default, servers track at most a million keys.
@@ -194,11 +190,11 @@ struct Memory {
 }
 
 impl Memory {
-    fn read(server: &Target, client: &mut Client) -> Result<Self> {
+    fn read(server: &Deployment, client: &mut Client) -> Result<Self> {
         Self::read_after(STABLE_FOR, server, client)
     }
 
-    fn read_after(stable_for: Duration, server: &Target, client: &mut Client) -> Result<Self> {
+    fn read_after(stable_for: Duration, server: &Deployment, client: &mut Client) -> Result<Self> {
         let resident = || server.sum_of(Process::resident_bytes);
         await_stable(stable_for, || match resident()? {
             Some(bytes) => Ok(bytes),

@@ -4,7 +4,6 @@ pub(crate) mod common;
 mod engine;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
-mod initial_keys;
 mod latency;
 mod memory;
 pub(crate) mod miss_ratio;

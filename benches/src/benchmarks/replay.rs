@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 
-use super::initial_keys::SetupTimes;
 pub(crate) use crate::load::recorded::{Plan, Recording, Replay, Replayed};
 use crate::parameters::{Parameter, Role, values_of};
 use crate::record::{Metric, Row, Section, Unit};
 use crate::report::screen::Screen;
 use crate::round::{Outline, Round, Trial};
+use crate::server::initial_keys::SetupTimes;
 use std::time::Duration;
 
 pub(crate) const WORKLOAD: Parameter<Option<&str>> = Parameter::new(

@@ -13,8 +13,6 @@ use super::common::{
     self, BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD,
 };
 use super::replay::{self, Plan, Replay};
-use super::replication::ack::{self, ACK, REPLICAS};
-use super::replication::deployment::Deployment;
 use crate::load::{
     Client, Endpoint, Limit, Outcome, ReplyCounts, SET, Times, Traffic, ValueSizes, Workload, Ycsb,
     workload,
@@ -23,7 +21,7 @@ use crate::measure::{COUNTER, Usage};
 use crate::parameters::{Millis, Parameter, Role, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Kind, Server, Target};
+use crate::server::{ACK, Deployment, Kind, NULL, RDB, Setup, ack};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "requests",
@@ -86,18 +84,10 @@ pub(super) const PRELOAD: Parameter<Option<&str>> = Parameter::new(
     "commands of the load phase, sent once per key; separated by ' ; '",
 )
 .with_role(Role::Setting);
-pub(super) const RDB: Parameter<Option<&str>> =
-    Parameter::new("rdb", "", "an RDB file that each server loads at its start")
-        .with_role(Role::Data);
-pub(super) const NULL: Parameter<bool> = Parameter::switch(
-    "null",
-    "also measure the null responder, a server that stores nothing",
-);
 
 /// A running server, the commands that it was filled with, and its next workload.
 pub(super) struct Filled {
-    pub(super) server: Target,
-    replicas: Vec<Server>,
+    pub(super) server: Deployment,
     written: Vec<(String, Times)>,
     pub(super) workload: Workload,
 }
@@ -121,35 +111,20 @@ pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Fille
     let workload = common::workload(trial)?;
     // An earlier server that does not fit stops before the new one starts.
     let reusable = earlier.filter(|earlier| workload.can_follow(&earlier.workload));
-    let ((server, replicas), written) = match reusable {
-        Some(earlier) => ((earlier.server, earlier.replicas), earlier.written),
-        None => (start(trial)?, Vec::new()),
+    let (server, written) = match reusable {
+        Some(earlier) => (earlier.server, earlier.written),
+        None => (
+            Deployment::start(trial.system, trial.testbed, Setup::of(trial))?,
+            Vec::new(),
+        ),
     };
     let mut filled = Filled {
         server,
-        replicas,
         written,
         workload,
     };
     filled.fill(trial)?;
     Ok(filled)
-}
-
-/// Starts a server: empty, with the file of the parameter `rdb`, or with replicas for the parameter `ack`.
-fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
-    let rdb = trial.get(RDB);
-    if ack::of(trial.system).is_some() && !trial.system.kind.is_null() {
-        ensure!(rdb.is_none(), "give either 'ack' or 'rdb'");
-        let (primary, others) = Deployment::start(trial, REPLICAS, None, None)?.into_servers();
-        return Ok((primary.into(), others));
-    }
-    let target = match rdb {
-        Some(rdb) if !trial.system.kind.is_null() => {
-            Target::loading(trial.system, trial.testbed, rdb)?
-        }
-        _ => trial.start_target(&[])?,
-    };
-    Ok((target, Vec::new()))
 }
 
 impl Filled {
@@ -169,7 +144,8 @@ impl Filled {
         match self.workload.traffic {
             Traffic::Mix => {}
             Traffic::Ycsb(_) => {
-                let load = |server: &Target| Ycsb::load(&mut server.client()?, scenario.get(KEYS));
+                let load =
+                    |server: &Deployment| Ycsb::load(&mut server.client()?, scenario.get(KEYS));
                 self.server.watched(load)?;
             }
             Traffic::Recorded(_) => times = Times::Fixed(1),
@@ -180,7 +156,7 @@ impl Filled {
         preloads.extend(user_preloads.map(|command| (command.to_owned(), times)));
         for preload in preloads {
             if matches!(preload.1, Times::Always(_)) || !self.written.contains(&preload) {
-                let write = |server: &Target| common::preload(scenario, server, &preload);
+                let write = |server: &Deployment| common::preload(scenario, server, &preload);
                 self.server.watched(write)?;
                 self.written.push(preload);
             }
@@ -195,7 +171,12 @@ impl Filled {
 }
 
 /// Runs the workload in a closed loop, and adds throughput and CPU time to the row.
-fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
+fn measure(
+    trial: Trial<'_>,
+    server: &Deployment,
+    workload: &Workload,
+    row: &mut Row,
+) -> Result<()> {
     let scenario = trial.scenario;
     let clients = trial.get(CLIENTS);
     let limit = match scenario.get(REQUEST_COUNT).unwrap_or_default() {

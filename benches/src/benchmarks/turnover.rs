@@ -11,7 +11,7 @@ use crate::measure::Process;
 use crate::parameters::{Only, Parameter, Role, Scenario, parameters};
 use crate::record::{Metric, Plot, Row, Unit};
 use crate::round::Benchmark;
-use crate::server::Target;
+use crate::server::Deployment;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "turnover",
@@ -22,7 +22,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     rounds: 1,
     measure: |round| {
         round.measure_each(|trial, row| {
-            let mut target = trial.start_target(&[])?;
+            let mut target = trial.deploy()?;
             target.watched(|server| measure(trial.scenario, server, row))
         })
     },
@@ -104,7 +104,7 @@ impl Writer {
     }
 }
 
-fn measure(scenario: &Scenario, server: &Target, row: &mut Row) -> Result<()> {
+fn measure(scenario: &Scenario, server: &Deployment, row: &mut Row) -> Result<()> {
     let mut client = server.client()?;
     let empty = client.info("memory")?.integer("used_memory")?;
     let maxmemory = empty + scenario.get(MEMORY);

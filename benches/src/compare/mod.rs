@@ -30,7 +30,7 @@ use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::{Outline, Round};
 use crate::server::variants;
-use crate::server::{Kind, Originals, Pinning, System, Testbed, ensure_all_restored};
+use crate::server::{Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
 use crate::version;
 
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
@@ -338,7 +338,9 @@ impl Job {
         let mut systems = Vec::new();
         if invocation.benchmark.has_servers() {
             systems = servers.to_vec();
-            systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
+            let has_null = invocation.benchmark.parameter(NULL.name).is_some()
+                && (NULL.first_in(&invocation.params) || variants::names_null(&invocation.params));
+            systems.retain(|system| has_null || !system.kind.is_null());
             let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
             systems = variants::combine(systems, &invocation.server_parameters(), &dir)?;
             systems = Sweep::new(invocation.benchmark, &invocation.params).of_servers(&systems)?;

@@ -16,7 +16,7 @@ pub(crate) use crate::compare::progress::steps as progress;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, Value, values_of};
 use crate::record::journal::Output;
 use crate::record::{Metric, Row, Section};
-use crate::server::{Server, System, Target, Testbed};
+use crate::server::{Deployment, Server, System, Testbed};
 use crate::sweep::Sweep;
 
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
@@ -71,9 +71,8 @@ impl<'a> Trial<'a> {
     }
 
     /// Like [`Self::start_server`], but the server may also be remote, a cluster, or use TLS.
-    pub(crate) fn start_target(&self, options: &[&str]) -> Result<Target> {
-        let system = self.system.with_options(options.iter().copied());
-        Target::start(&system, self.testbed)
+    pub(crate) fn deploy(&self) -> Result<Deployment> {
+        Deployment::empty(self.system, self.testbed)
     }
 }
 

@@ -1,53 +1,12 @@
-//! Clusters: joins local servers into one, and reads the slot map of one that runs elsewhere.
+//! The slot map of a cluster that runs elsewhere.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dovetail_base::hash_slot::SLOTS;
 use dovetail_testkit::Value;
 
-use super::process::Server;
-use crate::load::wait_until;
 use crate::record::add_new;
-
-/// How long the nodes may take to agree on the owners of all slots.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The options of a node whose cluster bus has this port.
-pub(super) fn node_options(bus_port: u16) -> [String; 4] {
-    let port = bus_port.to_string();
-    ["--cluster-enabled", "yes", "--cluster-port", &port].map(str::to_owned)
-}
-
-/// Gives each server an equal range of slots, and waits until they are one cluster. Returns the owner of each slot.
-pub(super) fn join(servers: &[Server], bus_ports: &[u16]) -> Result<Arc<[usize]>> {
-    let slots = usize::from(SLOTS);
-    let mut owners = Vec::with_capacity(slots);
-    let clients = servers.iter().map(Server::client);
-    let mut clients = clients.collect::<Result<Vec<_>>>()?;
-
-    for (index, client) in clients.iter_mut().enumerate() {
-        let first = owners.len().to_string();
-        owners.resize(slots * (index + 1) / servers.len(), index);
-        let last = (owners.len() - 1).to_string();
-        client.call(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()])?;
-        client.call(&["CLUSTER", "ADDSLOTSRANGE", &first, &last])?;
-        // Gossip would take seconds to introduce the nodes to each other.
-        for (other, bus_port) in servers.iter().zip(bus_ports).take(index) {
-            let [port, bus_port] = [other.addr.port(), *bus_port].map(|port| port.to_string());
-            client.call(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus_port])?;
-        }
-    }
-
-    for client in &mut clients {
-        wait_until(JOIN_TIMEOUT, "the cluster is not ready", || {
-            let info = client.call(&["CLUSTER", "INFO"])?.text();
-            Ok(info.contains("cluster_state:ok"))
-        })?;
-    }
-    Ok(owners.into())
-}
 
 /// The primaries of a cluster and their slots.
 #[derive(Debug)]

@@ -1,23 +1,36 @@
 //! The servers that are measured: how they are found, started, pinned to cores, reached, and stopped.
+//!
+//! A [`System`] is a program with its backends and directives. A [`Deployment`] runs it for an experiment: alone, with
+//! replicas, as a cluster, over TLS, or on another machine. A benchmark with a script of its own gets a single [`Server`], or
+//! the nodes for the test kit's groups, from the [`Testbed`].
 
+pub(crate) mod ack;
+pub(crate) mod broker;
 mod cluster;
+mod counters;
+mod deployment;
+pub(crate) mod initial_keys;
 mod lease;
 mod peers;
 mod process;
 mod programs;
 mod remote;
+pub(crate) mod replicas;
 mod saves;
+mod setup;
 mod systems;
-mod target;
 mod testbed;
 pub(crate) mod tls;
 pub(crate) mod variants;
 
+pub(crate) use self::ack::ACK;
+pub(crate) use self::counters::Counters;
+pub(crate) use self::deployment::Deployment;
 pub(crate) use self::lease::{Lease, TAKEOVER, ensure_all_restored};
 pub(crate) use self::process::Server;
-pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
+pub(crate) use self::programs::{Pinning, Running, SYNC_TIMEOUT, silent, succeeds};
 pub(crate) use self::remote::{Remote, TlsFiles};
-pub(crate) use self::saves::{await_idle, save, saves_in};
+pub(crate) use self::saves::{REWRITE, await_idle, save, save_command, saves_in};
+pub(crate) use self::setup::{BROKER, DELAY, Files, NULL, RDB, REPLICAS, Setup};
 pub(crate) use self::systems::{Kind, Programs, System};
-pub(crate) use self::target::Target;
 pub(crate) use self::testbed::{Originals, SystemVersion, Testbed};

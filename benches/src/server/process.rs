@@ -6,101 +6,68 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_testkit::process::{TempDir, free_port, tail};
+use anyhow::{Context as _, Result, bail};
+use dovetail_testkit::Node;
+use dovetail_testkit::node::logs;
+use dovetail_testkit::process::{LOG_FILE, TempDir};
 
-use super::programs::{server_prefix, silent};
 use super::systems::System;
-use crate::load::{Client, wait_until};
+use crate::load::{Client, Endpoint, wait_until};
 use crate::measure::Process;
 
 /// The time limits for a server's first PONG: if it starts empty, and if it has data to load.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long a server may take to exit after SHUTDOWN.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most attempts to start a server, each on another port, while the chosen port is in use.
-const ATTEMPTS: usize = 3;
-
-/// A running server. On drop it is killed, and its directory is removed.
+/// A running server that is measured. On drop it is killed, and its directory is removed.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) addr: SocketAddr,
-    /// The time from the start of the process to the first PONG.
+    /// The time from the start of the process to the first PONG; 0 if a group has started it.
     pub(crate) ready_after: Duration,
     /// The process, whose CPU time and memory can be read.
     pub(crate) process: Process,
-    child: dovetail_testkit::Server,
+    node: Node,
 }
 
 impl Server {
     /// Starts `system` and waits until it answers. An error message includes the end of the server's log.
-    pub(crate) fn start(
-        system: &System,
-        mut directory: TempDir,
-        core: Option<usize>,
-    ) -> Result<Self> {
-        ensure!(
-            system.remote.is_none(),
-            "this benchmark must start the server itself, so it cannot measure a remote one"
-        );
-        ensure!(!system.is_tls, "this benchmark cannot measure tls=yes");
-        ensure!(
-            system.shards == 0,
-            "this benchmark cannot measure a cluster"
-        );
+    pub(crate) fn start(system: &System, directory: TempDir, core: Option<usize>) -> Result<Self> {
+        Self::start_on(system.node(directory, core)?)
+    }
 
-        let timeout = match size_of_path(directory.path()) {
+    /// Starts the server of a node. The kit's own wait polls too rarely to give the time of a start.
+    pub(super) fn start_on(mut node: Node) -> Result<Self> {
+        let timeout = match size_of_path(node.dir()) {
             0 => START_TIMEOUT,
             _ => LOAD_TIMEOUT,
         };
 
-        let mut attempt = 1;
-        loop {
-            let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-            let begin = Instant::now();
-            let mut server = Self::spawn(system, directory, core, addr)?;
-            let ready = server.await_ping(timeout);
-            server.ready_after = begin.elapsed();
-            match ready {
-                Ok(()) => return Ok(server),
-                // Another process may have taken the port since it was found free.
-                Err(_) if attempt < ATTEMPTS && server.log_tail().contains("in use") => {
-                    attempt += 1
-                }
-                Err(error) => bail!("{error:#}; {}", server.log_tail()),
-            }
-            directory = server.crash();
+        let begin = Instant::now();
+        node.spawn()?;
+        let mut server = Self::of(node)?;
+        let ready = wait_until(timeout, "the server does not answer PING", || {
+            server.answers_ping()
+        });
+        server.ready_after = begin.elapsed();
+        match ready {
+            Ok(()) => Ok(server),
+            Err(error) => bail!("{error:#}{}", logs([&server.node])),
         }
     }
 
-    fn spawn(
-        system: &System,
-        directory: TempDir,
-        core: Option<usize>,
-        addr: SocketAddr,
-    ) -> Result<Self> {
-        let mut args = server_prefix(core);
-        args.extend(system.command_on(addr.port()));
-        let child = dovetail_testkit::Server::spawn(silent(&args), directory, addr.port());
-        let child = child.with_context(|| format!("starting {}", args.join(" ")))?;
+    /// The server that runs on a node.
+    pub(super) fn of(node: Node) -> Result<Self> {
         Ok(Self {
-            addr,
+            addr: (Ipv4Addr::LOCALHOST, node.port()).into(),
             ready_after: Duration::ZERO,
-            process: Process(child.pid()),
-            child,
-        })
-    }
-
-    fn await_ping(&mut self, timeout: Duration) -> Result<()> {
-        wait_until(timeout, "the server does not answer PING", || {
-            self.answers_ping()
+            process: Process::of(&node)?,
+            node,
         })
     }
 
     fn answers_ping(&mut self) -> Result<bool> {
-        if let Some(status) = self.child.poll_exit()? {
+        if let Some(status) = self.node.server_mut()?.poll_exit()? {
             bail!("it has exited with {status}");
         }
         let reply = self.client().and_then(|mut client| client.ask(&["PING"]));
@@ -111,31 +78,29 @@ impl Server {
         Client::connect(self.addr).context("connecting to the server")
     }
 
-    /// Whether the server has logged that it is an unoptimized build of Dovetail.
-    pub(crate) fn is_unoptimized(&self) -> bool {
-        self.child
-            .log()
-            .contains(dovetail_server::UNOPTIMIZED_WARNING)
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        self.child.dir()
+        self.node.dir()
     }
 
     /// The total size of the files in the server's directory, in bytes, without its log of messages.
     pub(crate) fn data_bytes(&self) -> u64 {
-        size_of_path(self.child.dir()).saturating_sub(size_of_path(self.child.log_path()))
+        let log = self.node.dir().join(LOG_FILE);
+        size_of_path(self.node.dir()).saturating_sub(size_of_path(&log))
     }
 
     /// The bytes that a folder in the server's directory takes on the disk. Holes in its files take none.
     pub(crate) fn space_of(&self, folder: &str) -> u64 {
-        let path = self.child.dir().join(folder);
+        let path = self.node.dir().join(folder);
         sum_over_files(&path, |file| 512 * file.blocks())
     }
 
     /// Writes the changed pages of the files in a folder of the server's directory to the disk.
     pub(crate) fn sync_files(&self, folder: &str) {
-        let entries = fs::read_dir(self.child.dir().join(folder));
+        let entries = fs::read_dir(self.node.dir().join(folder));
         for entry in entries.into_iter().flatten().flatten() {
             // The server may have removed the file meanwhile.
             File::open(entry.path())
@@ -146,7 +111,7 @@ impl Server {
 
     /// The total length of the files in a folder of the server.
     pub(crate) fn bytes_in(&self, folder: &str) -> u64 {
-        let entries = fs::read_dir(self.child.dir().join(folder));
+        let entries = fs::read_dir(self.node.dir().join(folder));
         let files = entries.into_iter().flatten().flatten();
         files
             .filter_map(|file| Some(file.metadata().ok()?.len()))
@@ -155,7 +120,7 @@ impl Server {
 
     /// Kills the server, and waits until it has ended. Returns the directory with its files.
     pub(crate) fn crash(self) -> TempDir {
-        self.child.into_dir()
+        self.node.into_dir()
     }
 
     /// Stops the server with SHUTDOWN and `option`, which is SAVE or NOSAVE. With both, the AOF is
@@ -163,59 +128,47 @@ impl Server {
     pub(crate) fn shut_down(mut self, option: &str) -> Result<TempDir> {
         // The server closes the connection, or replies with an error if it refuses to stop.
         let reply = self.client()?.ask(&["SHUTDOWN", option]).ok();
-        let otherwise = format!("the server replied {reply:?} to SHUTDOWN and does not exit");
-        wait_until(STOP_TIMEOUT, &otherwise, || {
-            Ok(self.child.poll_exit()?.is_some())
-        })?;
-        let code = self.child.wait_exit()?;
-        ensure!(
-            code == 0,
-            "the server exited with code {code}; {}",
-            self.log_tail()
-        );
-        Ok(self.child.into_dir())
+        self.node
+            .await_stop()
+            .with_context(|| format!("after the reply {reply:?} to SHUTDOWN"))?;
+        Ok(self.node.into_dir())
     }
 
-    /// Kills the server if it still runs, and starts `system` with its files and its port.
-    pub(crate) fn restart(self, system: &System, core: Option<usize>) -> Result<Self> {
-        let port = self.addr.port();
-        Self::start_on(system, self.crash(), core, port)
-    }
-
-    /// Like [`Self::start`], on a port that others already know.
-    pub(super) fn start_on(
-        system: &System,
-        directory: TempDir,
-        core: Option<usize>,
-        port: u16,
-    ) -> Result<Self> {
-        let mut server = Self::spawn(system, directory, core, (Ipv4Addr::LOCALHOST, port).into())?;
-        let ready = server.await_ping(LOAD_TIMEOUT);
-        ready.with_context(|| server.log_tail())?;
-        Ok(server)
-    }
-
-    /// Sends a signal by name, such as `STOP`.
-    pub(crate) fn signal(&self, name: &str) -> Result<()> {
-        self.child.signal(name)
+    /// Kills the server if it still runs, and starts it again with its files and its port.
+    pub(crate) fn restart(self) -> Result<Self> {
+        Self::start_on(self.node)
     }
 
     /// Kills the server and returns at once. Its clients notice when the kernel closes their connections.
     pub(crate) fn kill_now(&mut self) -> Result<()> {
-        self.child.send_kill()
+        self.node.send_kill()
     }
 
     /// Runs `work`. If the server has exited meanwhile, the error reports the exit instead of the failure that the
     /// clients saw.
     pub(crate) fn watched<T>(&mut self, work: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
         let result = work(self);
-        self.child.assert_alive()?;
+        self.node.server_mut()?.assert_alive()?;
         result
     }
+}
 
-    /// The end of the server's log, with an introduction for an error message.
-    fn log_tail(&self) -> String {
-        format!("the end of its log:\n{}", tail(&self.child.log()))
+impl Process {
+    /// The process that runs on a node.
+    pub(crate) fn of(node: &Node) -> Result<Self> {
+        Ok(Self(node.server()?.pid()))
+    }
+}
+
+impl From<&Server> for Endpoint {
+    fn from(server: &Server) -> Self {
+        server.addr.into()
+    }
+}
+
+impl From<&Node> for Endpoint {
+    fn from(node: &Node) -> Self {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, node.port())).into()
     }
 }
 

@@ -1,11 +1,16 @@
 //! Runs other programs, and pins processes to CPU cores with `taskset`, if it is installed.
 
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dovetail_backends::sys::IS_PORTABLE;
+use dovetail_testkit::Launch;
 
 use crate::measure::Process;
+
+/// How long replicas may take to get the dataset or to catch up.
+pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A process that is killed on drop.
 #[derive(Debug)]
@@ -95,9 +100,16 @@ impl Pinning {
     }
 }
 
+/// The launch of a server's program, without arguments.
+pub(super) fn launch(program: &str, core: Option<usize>) -> Launch {
+    Launch::bare(program.as_ref())
+        .through(server_prefix(core))
+        .with_timeout(SYNC_TIMEOUT)
+}
+
 /// The prefix for a server's command line. It pins the server to a core, and lets the kernel kill the server when
 /// this program dies.
-pub(super) fn server_prefix(core: Option<usize>) -> Vec<String> {
+fn server_prefix(core: Option<usize>) -> Vec<String> {
     let mut prefix = Vec::new();
     if is_installed("setpriv") {
         prefix.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));

@@ -7,6 +7,8 @@ use anyhow::{Result, ensure};
 
 use crate::load::{Client, Fields, wait_until};
 
+pub(crate) const REWRITE: &str = "BGREWRITEAOF";
+
 /// How long a snapshot or a rewrite may take.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -25,6 +27,12 @@ pub(crate) fn save(client: &mut Client, command: &str) -> Result<Fields> {
     client.call(&[command])?;
     // The server may reply before it starts the child, so it must also have counted one more save.
     await_saves(client, saves.map(|saves| saves + 1))
+}
+
+/// The command that renews the files from which the server would restart. Waits until no save is running.
+pub(crate) fn save_command(client: &mut Client) -> Result<&'static str> {
+    let has_aof = await_idle(client)?.field("aof_enabled") == Some("1");
+    Ok(if has_aof { REWRITE } else { "BGSAVE" })
 }
 
 /// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time.

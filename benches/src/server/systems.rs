@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::select;
 use dovetail_config::{Config, Source, find};
+use dovetail_testkit::Node;
+use dovetail_testkit::process::TempDir;
 use serde::{Deserialize, Serialize};
 
 use super::peers;
+use super::programs::launch;
 use super::remote::{Remote, Remotes};
 use crate::null::THREADS;
 use crate::plugins;
@@ -82,7 +85,11 @@ impl System {
     pub(crate) fn null_threads() -> Result<Self> {
         let lab = std::env::current_exe().context("finding this program")?;
         let kind = Kind::Null(THREADS.to_owned());
-        Ok(Self::new("null-threads", kind, [&*lab.to_string_lossy(), "null"]))
+        Ok(Self::new(
+            "null-threads",
+            kind,
+            [&*lab.to_string_lossy(), "null"],
+        ))
     }
 
     /// Returns a copy with `options` added to its command line. If an option is given twice, the last value counts.
@@ -162,7 +169,7 @@ impl System {
     fn all_directives(&self) -> BTreeMap<String, String> {
         let args = match self.remote {
             Some(_) => self.options.clone(),
-            None => self.command_on(0),
+            None => self.command_line(),
         };
 
         let mut directives = BTreeMap::new();
@@ -187,16 +194,38 @@ impl System {
         config
     }
 
-    /// The command that starts the system on `port`. If the command contains `{port}`, only that is replaced. Otherwise
-    /// the options of `redis-server` are appended: port, address, and no persistence. Kvrocks gets its own, with one worker thread.
-    pub(crate) fn command_on(&self, port: u16) -> Vec<String> {
-        let port = port.to_string();
-        let command = self.command.iter().map(|arg| arg.replace("{port}", &port));
-        let mut command: Vec<String> = command.collect();
-        if command == self.command {
-            let default = ["--port", &port, "--bind", "127.0.0.1", "--save", ""];
+    /// The system as one local process without TLS.
+    pub(super) fn plain(&self) -> Self {
+        Self {
+            is_tls: false,
+            shards: 0,
+            ..self.clone()
+        }
+    }
+
+    /// A node for the system, on which no server runs yet.
+    pub(crate) fn node(&self, directory: TempDir, core: Option<usize>) -> Result<Node> {
+        ensure!(
+            self.remote.is_none(),
+            "this benchmark must start the server itself, so it cannot measure a remote one"
+        );
+        ensure!(!self.is_tls, "this benchmark cannot measure tls=yes");
+        ensure!(self.shards == 0, "this benchmark cannot measure a cluster");
+
+        let command = self.command_line();
+        Node::new_in(&launch(&command[0], core).args(&command[1..]), directory)
+    }
+
+    /// The command that starts the system, with `{port}` for its port. Unless the user has placed that, the options of
+    /// `redis-server` are appended: port, address, and no persistence. Kvrocks gets its own, with one worker thread.
+    pub(crate) fn command_line(&self) -> Vec<String> {
+        const PORT: &str = "{port}";
+
+        let mut command = self.command.clone();
+        if !command.iter().any(|arg| arg.contains(PORT)) {
+            let default = ["--port", PORT, "--bind", "127.0.0.1", "--save", ""];
             let more = match &self.kind {
-                Kind::Null(poller) => vec!["--poller", poller, "--port", &port],
+                Kind::Null(poller) => vec!["--poller", poller, "--port", PORT],
                 Kind::Dovetail(poller) => [&["--poller", poller][..], &default].concat(),
                 Kind::Peer if self.is_kvrocks() => {
                     let own = ["--dir", ".", "--log-dir", "stdout", "--workers", "1"];
@@ -279,9 +308,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_placeholder_is_replaced() {
+    fn command_with_a_place_for_the_port_gets_no_options() {
         let peer = peers::parse("pogo=pogocache -p {port} --quiet").unwrap();
-        assert_eq!(peer.command_on(7), ["pogocache", "-p", "7", "--quiet"]);
+        assert_eq!(
+            peer.command_line(),
+            ["pogocache", "-p", "{port}", "--quiet"]
+        );
     }
 
     #[test]
@@ -289,16 +321,19 @@ mod tests {
         for (kind, expected) in [
             (
                 Kind::Dovetail("poll".to_owned()),
-                "x --poller poll --port 7 --bind 127.0.0.1 --save ",
+                "x --poller poll --port {port} --bind 127.0.0.1 --save ",
             ),
-            (Kind::Null("poll".to_owned()), "x --poller poll --port 7"),
+            (
+                Kind::Null("poll".to_owned()),
+                "x --poller poll --port {port}",
+            ),
             (
                 Kind::Peer,
-                "x --port 7 --bind 127.0.0.1 --save  --appendonly no",
+                "x --port {port} --bind 127.0.0.1 --save  --appendonly no",
             ),
         ] {
             assert_eq!(
-                System::new("x", kind, ["x"]).command_on(7).join(" "),
+                System::new("x", kind, ["x"]).command_line().join(" "),
                 expected
             );
         }
@@ -321,7 +356,7 @@ mod tests {
             let command = peers::parse(text)
                 .unwrap()
                 .with_options(options)
-                .command_on(7);
+                .command_line();
             assert_eq!(command[command.len() - 2..], options, "{text}");
         }
     }

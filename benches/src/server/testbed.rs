@@ -11,12 +11,15 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use anyhow::Result;
 use dovetail_testkit::process::TempDir;
+use dovetail_testkit::{Node, Replicated};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::process::Server;
-use super::programs::Pinning;
+use super::programs::{Pinning, launch};
+use super::replicas::NO_SYNC_DELAY;
 use super::systems::System;
+use crate::load::Client;
 use crate::measure::Process;
 use crate::record::Settings;
 
@@ -99,32 +102,54 @@ impl Testbed {
         directory: TempDir,
         core: Option<usize>,
     ) -> Result<Server> {
-        self.noted(system, Server::start(system, directory, core)?)
+        let server = Server::start(system, directory, core)?;
+        self.note(system, server.node())?;
+        Ok(server)
     }
 
-    /// Like [`Self::start_in`], on a port that others already know.
-    pub(crate) fn start_on(
-        &self,
-        system: &System,
-        directory: TempDir,
-        core: Option<usize>,
-        port: u16,
-    ) -> Result<Server> {
-        self.noted(system, Server::start_on(system, directory, core, port)?)
+    /// Starts a primary without data, on the servers' core. It begins a full resync without a delay.
+    pub(crate) fn primary(&self, system: &System) -> Result<Node> {
+        let system = system.with_options(NO_SYNC_DELAY);
+        let mut node = system.node(self.scratch()?, self.pinning.server)?;
+        node.restart()?;
+        self.note(&system, &node)?;
+        Ok(node)
     }
 
-    /// Remembers the version and the settings of a `server` that has started.
-    fn noted(&self, system: &System, server: Server) -> Result<Server> {
-        let version = server.client()?.product_version();
-        self.note_version(&system.name, &version, Some(server.process));
+    /// Nodes that do not run yet. They get the generator's core, so that they do not disturb the primary.
+    pub(crate) fn replicas(&self, system: &System, count: usize) -> Result<Vec<Node>> {
+        let system = system.with_options(NO_SYNC_DELAY);
+        (0..count)
+            .map(|_| system.node(self.scratch()?, self.pinning.client))
+            .collect()
+    }
+
+    /// Starts a primary and `count` replicas.
+    pub(crate) fn replicated(&self, system: &System, count: usize) -> Result<Replicated> {
+        Replicated::of(self.primary(system)?, self.replicas(system, count)?)
+    }
+
+    /// Nodes for sentinels, which are the program of `system` without the options of a server.
+    pub(crate) fn sentinels(&self, system: &System, count: usize) -> Result<Vec<Node>> {
+        let subcommand = system.command[1..].iter().take_while(|arg| *arg == "serve");
+        let launch = launch(&system.command[0], self.pinning.server).args(subcommand);
+        (0..count)
+            .map(|_| Node::new_in(&launch, self.scratch()?))
+            .collect()
+    }
+
+    /// Remembers the version and the settings of the server that runs on `node`.
+    pub(super) fn note(&self, system: &System, node: &Node) -> Result<()> {
+        let version = Client::connect(node)?.product_version();
+        self.note_version(&system.name, &version, Some(Process::of(node)?));
         self.note_settings(system);
-        if server.is_unoptimized() {
+        if node.log().contains(dovetail_server::UNOPTIMIZED_WARNING) {
             let mut versions = self.versions.borrow_mut();
             if let Some(noted) = versions.iter_mut().find(|noted| noted.name == system.name) {
                 noted.is_unoptimized = true;
             }
         }
-        Ok(server)
+        Ok(())
     }
 
     /// Remembers the version of a system, and a checksum of its program if the process is known.

@@ -465,7 +465,7 @@ mod tests {
     fn peer_without_a_directive_gets_a_remark_and_no_option() {
         let peer = systems("hz=9 snapshot=fork,slices server=redis").unwrap();
         assert_eq!((peer.len(), peer[0].name.as_str()), (1, "redis-9"));
-        assert!(peer[0].command_on(7).join(" ").ends_with("no --hz 9"));
+        assert!(peer[0].command_line().join(" ").ends_with("no --hz 9"));
         let remark = "'snapshot' does not apply to redis, which is measured as it is";
         assert_eq!(peer[0].remarks, [remark]);
     }
@@ -529,7 +529,7 @@ mod tests {
 
     #[test]
     fn values_become_options_of_the_command() {
-        let params = systems("persistence=rdb poller=select").unwrap()[0].command_on(7);
+        let params = systems("persistence=rdb poller=select").unwrap()[0].command_line();
         assert_eq!(params[..3], ["server", "--poller", "select"]);
         assert_eq!(params[params.len() - 4..], ["--save", "", "--save", "1 1"]);
         assert!(

@@ -15,11 +15,10 @@ use anyhow::Result;
 use self::power_failure::PowerFailure;
 use super::common::{BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
 use super::replay;
-use crate::benchmarks::initial_keys::SetupTimes;
-use crate::load::Client;
 use crate::parameters::{Only, Parameter, Parameters, parameters, values_of};
 use crate::round::{Benchmark, Outline, Round, Trial};
-use crate::server::{Kind, Server, System, await_idle, save};
+use crate::server::initial_keys::SetupTimes;
+use crate::server::{Kind, Server, System, save, save_command};
 use std::time::Duration;
 
 pub(crate) const NAME: &str = "persistence";
@@ -131,15 +130,6 @@ fn turn_off_save_rules(round: &mut Round) {
 /// Whether a system with these settings keeps any data on disk.
 fn is_persistent(settings: &[String]) -> bool {
     settings.iter().all(|setting| setting != "persistence=none")
-}
-
-const SNAPSHOT: &str = "BGSAVE";
-const REWRITE: &str = "BGREWRITEAOF";
-
-/// The command that renews the files from which the server would restart. Waits until no save is running.
-pub(super) fn save_command(client: &mut Client) -> Result<&'static str> {
-    let has_aof = await_idle(client)?.field("aof_enabled") == Some("1");
-    Ok(if has_aof { REWRITE } else { SNAPSHOT })
 }
 
 /// Runs the save with which a period begins, unless the system has no persistence.

@@ -9,16 +9,15 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{PERIOD, REWRITE, WRITE_RATE, begin_period, is_persistent, save_command};
+use super::{PERIOD, WRITE_RATE, begin_period, is_persistent};
 use crate::benchmarks::common::{self, KEYS, SECONDS, SYSCALLS, fill_strings, megabytes};
-use crate::benchmarks::initial_keys;
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE};
 use crate::load::{Arrivals, Generator, Limit, OpenOutcome, Schedule, Worker};
 use crate::measure::{COUNTER, Latencies};
 use crate::parameters::rounded_down;
 use crate::record::{Metric, ReplyLog, Row, Unit};
 use crate::round::Trial;
-use crate::server::{Server, save};
+use crate::server::{REWRITE, Server, initial_keys, save, save_command};
 
 pub(crate) const P50: Metric =
     Metric::lower_is_better("p50 write latency", Unit::Micros).logarithmic();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{REWRITE, WRITE_RATE, save_command, turn_off_save_rules};
+use super::{WRITE_RATE, turn_off_save_rules};
 use crate::benchmarks::common::{BYTES_OR_RANGE, CORES, KEYS, RATE, fill_strings, megabytes, sets};
 use crate::load::{
     Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, ValueSizes, Worker,
@@ -18,7 +18,7 @@ use crate::measure::{Percentiles, Process, Usage};
 use crate::parameters::{Only, Parameter, Scenario, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
-use crate::server::{Server, save};
+use crate::server::{REWRITE, Server, save, save_command};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "snapshots",

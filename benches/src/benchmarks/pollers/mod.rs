@@ -14,7 +14,6 @@ use anyhow::{Context as _, Result, bail};
 use self::loads::Clients;
 pub(crate) use self::loads::{LOADS, Load};
 use super::common::{self, CORES, SECONDS};
-use super::initial_keys;
 use super::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use super::requests::CPU;
 use crate::load::Outcome;
@@ -22,6 +21,7 @@ use crate::null::THREADS;
 use crate::parameters::{Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Outline, Round, Trial};
+use crate::server::initial_keys;
 use crate::server::{Kind, Server, System};
 
 pub(crate) const NAME: &str = "pollers";

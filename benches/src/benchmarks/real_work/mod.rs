@@ -30,7 +30,7 @@ use crate::measure::Process;
 use crate::parameters::{Parameter, Role, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
-use crate::server::Target;
+use crate::server::Deployment;
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "real-work",
@@ -106,7 +106,7 @@ const SAMPLING_TIME: Duration = Duration::from_millis(2100);
 
 /// A filled server, and the application that uses it.
 struct Application {
-    server: Target,
+    server: Deployment,
     clients: Clients,
     /// The growth of the server per item. Only the first measurement after the start reports it.
     item_size: Option<ItemSize>,
@@ -146,7 +146,7 @@ impl Application {
 
         // A directive that the user compares takes precedence over the workload's.
         let directives = definition.directives.iter().copied();
-        let mut server = Target::start(&trial.system.with_defaults(directives), trial.testbed)?;
+        let mut server = Deployment::empty(&trial.system.with_defaults(directives), trial.testbed)?;
         ensure!(
             server.endpoint.nodes.len() == 1,
             "this benchmark cannot measure a cluster"
@@ -170,7 +170,11 @@ impl Application {
 }
 
 /// Writes the dataset. Returns the size of an item, if the workload reports it.
-fn fill(server: &Target, workload: &mut dyn Workload, data: &mut Data) -> Result<Option<ItemSize>> {
+fn fill(
+    server: &Deployment,
+    workload: &mut dyn Workload,
+    data: &mut Data,
+) -> Result<Option<ItemSize>> {
     let mut client = server.client()?;
     let items = data.items;
 
@@ -211,7 +215,7 @@ struct Memory {
 }
 
 impl Memory {
-    fn read(server: &Target, client: &mut Client) -> Result<Self> {
+    fn read(server: &Deployment, client: &mut Client) -> Result<Self> {
         // Allocators return free pages at their own pace, including those of the server's startup. A server that does
         // not have this command is measured as it is.
         client.ask(&["MEMORY", "PURGE"])?;
@@ -228,7 +232,7 @@ fn anonymous_bytes(process: Process) -> Result<u64> {
 }
 
 /// Waits for background work that changes the size of the data, such as rehashing or compression.
-fn await_idle(server: &Target) -> Result<()> {
+fn await_idle(server: &Deployment) -> Result<()> {
     wait_until(IDLE_TIMEOUT, "the filled server is still busy", || {
         let ((), usage) = server.usage_during(|| {
             thread::sleep(IDLE_FOR);

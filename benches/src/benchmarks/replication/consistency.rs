@@ -6,6 +6,7 @@
 //! Sentinel does not manage a linearizable shard. There, the benchmark promotes a replica itself, as an operator would.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,9 +16,8 @@ use dovetail_history::{
     Anomaly, Clients, Generator, Habits, History, Record, Verdict, Violation, Workload,
 };
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
+use dovetail_testkit::{Node, Replicated};
 
-use super::ack::{self, ACK, REPLICAS};
-use super::group::{Group, addr_of};
 use super::sentinels::{self, DOWN_AFTER, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{CORES, SECONDS};
@@ -26,7 +26,8 @@ use crate::parameters::{Millis, Only, Parameter, Scenario, parameters};
 use crate::record::row::{Span, Timeline};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
-use crate::server::{Server, System};
+use crate::server::ack::{self, ACK, REPLICAS};
+use crate::server::replicas::{addr_of, await_writes, is_linearizable};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "consistency",
@@ -108,72 +109,61 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most operations in a time line.
 const SPANS_MAX: usize = 8;
 
-struct Deployment {
-    group: Group,
+struct Shard {
+    group: Replicated,
     uplink: Proxy,
-    /// How the primary restarts.
-    system: System,
-    core: Option<usize>,
     /// Empty for a linearizable shard.
-    sentinels: Vec<Server>,
+    sentinels: Vec<Node>,
+    /// Whether a write needs WAIT.
+    waits: bool,
     seed: u64,
 }
 
 /// Starts a primary, its replicas and the sentinels. They reach the primary through a proxy, which
 /// can delay or cut their connections.
-fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
-    let system = ack::configured(trial.system, REPLICAS)?;
-    let system = &system.with_options(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
-    let trial = Trial { system, ..trial };
-    let mut group = Group::of_primary(trial)?;
-    let delay = trial.get(DELAY);
-    let uplink = Proxy::with_delay(group.primary.addr.port(), delay)?;
+fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
+    let system = &ack::configured(trial.system, REPLICAS)?.with_options(["--appendonly", "yes"]);
+    let mut primary = trial.testbed.primary(system)?;
+    let uplink = Proxy::with_delay(primary.port(), trial.get(DELAY))?;
+    primary.set_public_address(addr_of(&uplink));
 
     // As a replica, it must have the address by which the sentinels know it.
     let port = uplink.port().to_string();
-    group
-        .primary
-        .client()?
-        .configure("replica-announce-port", &port)?;
-    group.add_replicas(trial, REPLICAS, addr_of(&uplink))?;
-    group.await_writes()?;
+    primary.run(&format!("CONFIG SET replica-announce-port {port}"))?;
+    primary.set_option("replica-announce-port", &port);
 
-    let sentinels = if group.is_linearizable()? {
+    let group = Replicated::of(primary, trial.testbed.replicas(system, REPLICAS)?)?;
+    await_writes(&group)?;
+    let sentinels = if is_linearizable(&group.primary)? {
         Vec::new()
     } else {
-        sentinels::start(trial, addr_of(&uplink), SENTINELS)?
+        sentinels::start(trial, &group, SENTINELS)?.nodes
     };
-    Ok(Deployment {
-        sentinels,
-        system: system.with_options(["--replica-announce-port", &port]),
-        core: trial.testbed.pinning.server,
-        seed: trial.seed,
+    Ok(Shard {
         group,
         uplink,
+        sentinels,
+        waits: ack::waits(system),
+        seed: trial.seed,
     })
 }
 
-impl Deployment {
+impl Shard {
     /// Returns the history, and the time of the fault in it. The first primary is server 0.
     fn record(self, scenario: &Scenario) -> Result<(History, Range<u64>)> {
-        sentinels::await_discovery(&self.sentinels)?;
-        let Group {
+        let direct = |node: &Node| (Ipv4Addr::LOCALHOST, node.port()).into();
+        let addrs: Vec<_> = self.group.nodes().map(direct).collect();
+        let Replicated {
             mut primary,
             replicas,
         } = self.group;
-        let addrs = Vec::from_iter(
-            [&primary]
-                .into_iter()
-                .chain(&replicas)
-                .map(|server| server.addr),
-        );
 
         let mut all = Workload::ALL.into_iter();
         let chosen = all.find(|workload| workload.name() == scenario.get(WORKLOAD));
         let workloads = chosen.map_or(Workload::ALL, |workload| [workload; Workload::ALL.len()]);
         let habits = Habits {
             pause: CLIENT_PAUSE,
-            waits: ack::waits(&self.system),
+            waits: self.waits,
         };
         let clients = Clients::start(&addrs, Generator::new(self.seed, &workloads), habits);
         thread::sleep(CALM);
@@ -189,8 +179,8 @@ impl Deployment {
         let fault = scenario.get(FAULT);
         match fault {
             CUT => silence(true),
-            PAUSE => primary.signal("STOP")?,
-            _ => primary.kill_now()?,
+            PAUSE => primary.pause()?,
+            _ => primary.send_kill()?,
         }
 
         let begin = clients.now();
@@ -207,42 +197,38 @@ impl Deployment {
 
         match fault {
             CUT => silence(false),
-            PAUSE => primary.signal("CONT")?,
-            _ => primary = primary.restart(&self.system, self.core)?,
+            PAUSE => primary.resume()?,
+            _ => primary.restart()?,
         }
         if promotes {
-            primary.client()?.follow(replicas[0].addr)?;
+            primary.follow(replicas[0].public_address())?;
         }
 
         // Sentinel waits for four of these periods before it makes a replica of the old primary.
         for sentinel in &self.sentinels {
-            let hurry = [
-                "SENTINEL",
-                "DEBUG",
-                "PUBLISH-PERIOD",
-                "200",
-                "INFO-PERIOD",
-                "500",
-            ];
-            sentinel.client()?.ask(&hurry)?;
+            sentinel
+                .client()?
+                .say("SENTINEL DEBUG PUBLISH-PERIOD 200 INFO-PERIOD 500")?;
         }
-        Ok((primary.watched(|_| clients.finish(1))?, during))
+        let history = clients.finish(1);
+        primary.server_mut()?.assert_alive()?;
+        Ok((history?, during))
     }
 }
 
 /// Makes the first of `replicas` the primary of the others.
-fn promote_first(replicas: &[Server]) -> Result<()> {
+fn promote_first(replicas: &[Node]) -> Result<()> {
     let successor = &replicas[0];
-    successor.client()?.call(&["REPLICAOF", "NO", "ONE"])?;
+    successor.run("REPLICAOF NO ONE")?;
     for replica in &replicas[1..] {
-        replica.client()?.follow(successor.addr)?;
+        replica.follow(successor.public_address())?;
     }
     Ok(())
 }
 
 /// Records a history with a fault, and reports its anomalies, latencies and availability.
-fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
-    let (history, during) = deployment.record(&row.scenario)?;
+fn measure(shard: Shard, row: &mut Row) -> Result<()> {
+    let (history, during) = shard.record(&row.scenario)?;
     let records = history.records();
     let violations = match history.check(CHECK_TIMEOUT) {
         Verdict::Linearizable => Vec::new(),

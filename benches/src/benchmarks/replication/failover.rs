@@ -9,9 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::{Node, Replicated, Sentinels};
 
-use super::ack::{self, ACK, REPLICAS};
-use super::group::Group;
 use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
@@ -19,7 +18,8 @@ use crate::load::{Client, texts, wait_until};
 use crate::parameters::{Only, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
-use crate::server::Server;
+use crate::server::ack::{self, ACK, REPLICAS};
+use crate::server::replicas::{await_writes, is_linearizable};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "failover",
@@ -62,9 +62,9 @@ const PING_PERIOD: Duration = Duration::from_secs(1);
 /// How long the sentinels may take to finish the failover.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Deployment {
-    group: Group,
-    sentinels: Vec<Server>,
+struct Shard {
+    group: Replicated,
+    sentinels: Sentinels,
     /// The share of a PING period to wait before the kill. The time until detection depends on when in this period the
     /// primary dies, so a kill right after the start would always hit the same case.
     phase: f64,
@@ -75,19 +75,18 @@ struct Deployment {
 /// The metric of a step, and when a sentinel has reported its end.
 type Event = (Metric, Instant);
 
-fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
+fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
     let system = &ack::configured(trial.system, REPLICAS)?;
-    let mut group = Group::of_primary(Trial { system, ..trial })?;
-    group.add_replicas(Trial { system, ..trial }, REPLICAS, group.primary.addr)?;
-    group.await_writes()?;
+    let group = trial.testbed.replicated(system, REPLICAS)?;
+    await_writes(&group)?;
     ensure!(
-        !group.is_linearizable()?,
+        !is_linearizable(&group.primary)?,
         "not supported: Sentinel does not fail over a linearizable shard. Use ack=async or ack=wait"
     );
-    let sentinels = sentinels::start(trial, group.primary.addr, SENTINELS)?;
+    let sentinels = sentinels::start(trial, &group, SENTINELS)?;
     // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
     let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;
-    Ok(Deployment {
+    Ok(Shard {
         group,
         sentinels,
         phase,
@@ -96,24 +95,23 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
 }
 
 /// Kills the primary, and reports the time until a new one accepts writes, step by step.
-fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
+fn fail_over(mut shard: Shard, row: &mut Row) -> Result<()> {
     let down_after = Duration::from_millis(row.scenario.get(DOWN_AFTER).into());
     let (sender, events) = channel();
     let mut clients = Vec::new();
-    sentinels::await_discovery(&deployment.sentinels)?;
-    for sentinel in &deployment.sentinels {
-        clients.push(sentinel.client()?);
+    for sentinel in &shard.sentinels.nodes {
+        clients.push(Client::connect(sentinel)?);
         subscribe(sentinel, sender.clone())?;
     }
 
-    thread::sleep(PING_PERIOD.min(down_after).mul_f64(deployment.phase));
-    let old = deployment.group.primary.addr;
+    thread::sleep(PING_PERIOD.min(down_after).mul_f64(shard.phase));
+    let old = shard.group.primary.public_address();
     let begin = Instant::now();
-    deployment.group.primary.kill_now()?;
+    shard.group.primary.send_kill()?;
     wait_until(
         TIMEOUT + down_after,
         "no new primary accepts writes",
-        || new_primary_accepts_write(&mut clients, old, deployment.waits),
+        || new_primary_accepts_write(&mut clients, old, shard.waits),
     )?;
 
     let millis = |end: Instant| end.duration_since(begin).as_secs_f64() * 1e3;
@@ -142,8 +140,8 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
 }
 
 /// Starts a thread that reports the steps of a failover until the sentinel ends.
-fn subscribe(sentinel: &Server, events: Sender<Event>) -> Result<()> {
-    let mut client = sentinel.client()?;
+fn subscribe(sentinel: &Node, events: Sender<Event>) -> Result<()> {
+    let mut client = Client::connect(sentinel)?;
     client.call(&["PSUBSCRIBE", "+*"])?;
     thread::spawn(move || {
         while let Ok(message) = client.answer() {

@@ -12,14 +12,13 @@ use dovetail_testkit::value::request;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::deployment::TIMEOUT;
-use super::modes::{PROBE_PAUSE_MAX, RATE, THROUGHPUT, median_ms};
+use super::modes::{PROBE_PAUSE_MAX, RATE, THROUGHPUT, TIMEOUT, median_ms};
 use crate::benchmarks::common::{CLIENTS, SECONDS};
 use crate::load::{Acknowledged, Client, Fields, Worker, Writers};
 use crate::measure::Latencies;
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
-use crate::server::Server;
+use crate::server::Deployment;
 
 pub(crate) const LINK_ACK: Metric =
     Metric::lower_is_better("p50 time until the link acknowledges", Unit::Millis);
@@ -28,11 +27,12 @@ pub(crate) const LINK_ACK: Metric =
 const POLL_PAUSE: Duration = Duration::from_micros(20);
 
 /// Adds the figures of the link of `primary` to the row. The link has caught up when this returns.
-pub(super) fn measure(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<()> {
+pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let (clients, rate) = (scenario.get(CLIENTS), scenario.get(RATE));
     let length = scenario.get(SECONDS) / 2;
-    let writers_at = |rate| Writers::connect(primary.addr, clients, Acknowledged::ByReply, rate);
+    let writers_at =
+        |rate| Writers::connect(primary.server()?.addr, clients, Acknowledged::ByReply, rate);
     let mut probe = primary.client()?;
 
     let mut writers = writers_at(rate)?;

@@ -2,12 +2,8 @@
 //!
 //! Servers are controlled only with commands and INFO fields of Redis.
 
-pub(crate) mod ack;
-pub(crate) mod broker;
 pub(crate) mod consistency;
-pub(crate) mod deployment;
 pub(crate) mod failover;
-pub(crate) mod group;
 pub(crate) mod link;
 pub(crate) mod lock;
 pub(crate) mod modes;

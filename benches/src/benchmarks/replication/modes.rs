@@ -13,20 +13,16 @@ use dovetail_testkit::value::request;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::ack::{self, ACK};
-use super::deployment::{Deployment, TIMEOUT};
-use super::group::Group;
 use super::link;
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
-use crate::benchmarks::initial_keys::SetupTimes;
 use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
-use crate::parameters::{Millis, Only, Parameter, Role, parameters};
-use crate::plugins::LOG;
+use crate::parameters::{Only, Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Outline, Round, Trial};
-use crate::server::Server;
+use crate::server::initial_keys::{self, SetupTimes};
+use crate::server::{ACK, BROKER, DELAY, Deployment, Files, REPLICAS, Setup, ack};
 
 pub(crate) const NAME: &str = "replication";
 
@@ -42,10 +38,10 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     params: parameters![
         ACK.with_default("all"),
         WORKLOAD,
-        BROKER.only_with(ACK, &[LOG]),
+        BROKER,
         RATE,
-        DELAY,
-        REPLICA_COUNT,
+        DELAY.with_default("1"),
+        REPLICAS.with_default("2").within(1.0, 100.0),
         CLIENTS,
         SECONDS.only_without(WORKLOAD).with_default("0.6"),
         SAMPLE.only_beside(WORKLOAD),
@@ -69,23 +65,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-pub(super) const BROKER: Parameter<Option<&str>> = Parameter::new(
-            "broker",
-            "",
-            "a nats:// or kafka:// URL for ack=log, instead of the emulated broker; the server needs that feature",
-        )
-        .checked_by(without_login)
-        .with_role(Role::Setting);
 pub(super) const RATE: Parameter<u32> =
     Parameter::new("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8);
-pub(super) const DELAY: Parameter<Millis> = Parameter::new(
-    "delay",
-    "1",
-    "one-way network delay between servers, and to the emulated broker, in milliseconds",
-)
-.within(0.0, 200.0);
-pub(super) const REPLICA_COUNT: Parameter<usize> =
-    Parameter::new("replicas", "2", "replicas of the primary").within(1.0, 100.0);
 
 pub(crate) const LATENCY: Metric = Metric::lower_is_better("p50 write latency", Unit::Millis);
 pub(crate) const READ_LATENCY: Metric = Metric::lower_is_better("p50 read latency", Unit::Millis);
@@ -104,11 +85,8 @@ const KILLS: Metric = Metric::total("kills", Unit::Number);
 const KILLS_WITH_LOSS: Metric = Metric::total("kills with loss", Unit::Number);
 const SENT_WRITES: Metric = Metric::detail("sent writes/s", Unit::PerSecond);
 
-/// The note of a mode that guarantees to keep acknowledged writes.
-pub(crate) const LINEARIZABLE: &str = "linearizable";
-/// The note of a mode whose changes pass no proxy.
-pub(crate) const UNDELAYED: &str = "`delay` does not apply, and no data in flight is dropped";
-
+/// How long a write may take to reach a replica.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Each writer has only one key, so the load warms up quickly.
 const WARM_UP: Duration = Duration::from_millis(30);
 /// The pause after a probe is random, so that neither the probes nor the failure keep step with the batches of a log.
@@ -116,16 +94,6 @@ pub(super) const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// A row is invalid if less than this share of the offered load could be sent. A brief stall just before the failure
 /// must not suffice.
 const SUSTAINED: f64 = 0.8;
-
-fn without_login(url: &str) -> Result<String> {
-    ensure!(
-        !["@", "password", "secret", ".pem="]
-            .iter()
-            .any(|part| url.contains(part)),
-        "the report would show the login in broker=: use a test broker that needs none"
-    );
-    Ok(url.to_owned())
-}
 
 fn round(round: &mut Round) -> Result<()> {
     let recording = replay::recording(round)?;
@@ -150,23 +118,24 @@ struct Costs {
 
 fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let delay = scenario.get(DELAY);
-    let mut deployment =
-        Deployment::start(trial, scenario.get(REPLICA_COUNT), Some(delay), recording)?;
-    if deployment.group.is_linearizable()? {
-        row.note(LINEARIZABLE);
-    }
-    if deployment.bypasses_proxies() {
-        row.note(UNDELAYED);
-    }
-    if deployment.has_outside_link() {
-        link::measure(trial, &deployment.group.primary, row)?;
+    let files = recording.map_or(Ok(Files::None), |recording| {
+        initial_keys::files(trial.system, trial.testbed, recording)
+    })?;
+    let setup = Setup {
+        files,
+        ..Setup::of(trial)
+    };
+    let mut deployment = Deployment::start(trial.system, trial.testbed, setup)?;
+    deployment.server()?;
+    deployment.describe(row);
+    if deployment.replicas()?.have_outside_link() {
+        link::measure(trial, &deployment, row)?;
     }
 
     let length = scenario.get(SECONDS);
     let costs = match recording {
         Some(recording) => {
-            let costs = run_recording(trial, recording, &deployment.group.primary, row)?;
+            let costs = run_recording(trial, recording, &deployment, row)?;
             write_until_failure(trial, &mut deployment, length / 3, row)?;
             costs
         }
@@ -190,11 +159,11 @@ pub(super) fn median_ms(latencies: &Latencies) -> Option<f64> {
 fn run_recording(
     trial: Trial<'_>,
     recording: &Arc<Recording>,
-    primary: &Server,
+    primary: &Deployment,
     row: &mut Row,
 ) -> Result<Costs> {
-    let mut replay = Replay::resume(recording, primary.addr, replay::sample(trial, recording))?;
-    let (replayed, usage) = primary.process.usage_during(|| replay.run())?;
+    let mut replay = Replay::resume(recording, primary, replay::sample(trial, recording))?;
+    let (replayed, usage) = primary.usage_during(|| replay.run())?;
     replay::judge(&replay, &replayed, row)?;
     row.put(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);
     Ok(Costs {
@@ -211,10 +180,9 @@ fn write_until_failure(
     length: Duration,
     row: &mut Row,
 ) -> Result<Costs> {
-    let group = &deployment.group;
-    let mut probe = Probe::connect(group)?;
+    let mut probe = Probe::connect(deployment)?;
     // A primary may begin to send changes only some time after the full resync.
-    for _ in &group.replicas {
+    for _ in 0..probe.replicas.len() {
         probe.lag()?;
     }
     let acknowledged = if ack::waits(trial.system) {
@@ -224,16 +192,13 @@ fn write_until_failure(
     };
     let clients = trial.get(CLIENTS);
     let rate = trial.get(RATE);
-    let mut writers = Writers::connect(group.primary.addr, clients, acknowledged, rate)?;
+    let mut writers = Writers::connect(deployment.server()?.addr, clients, acknowledged, rate)?;
     let begin = Instant::now();
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
 
     let answered = Arc::clone(&writers.answered);
     let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
-    let probed = group
-        .primary
-        .process
-        .usage_during(|| probe.run(length, trial.seed));
+    let probed = deployment.usage_during(|| probe.run(length, trial.seed));
 
     // Reading the CPU time has kept the writers from their core. A failure right now would find too few writes in flight.
     let before = answered.load(Ordering::SeqCst);
@@ -252,8 +217,8 @@ fn write_until_failure(
     }
     ensure!(written.count > 0, "no write was acknowledged");
 
-    if let Some(promoted) = deployment.promote()? {
-        let lost = lost_writes(&written, &mut promoted.client()?)?;
+    if let Some(promoted) = deployment.replicas()?.promote()? {
+        let lost = lost_writes(&written, &mut Client::connect(promoted)?)?;
         row.put(LOST, lost);
         row.put(LAG, median_ms(&lags));
         row.put(MAX_LAG, lags.percentiles().max / 1e3);
@@ -299,15 +264,15 @@ struct Probe {
 }
 
 impl Probe {
-    fn connect(group: &Group) -> Result<Self> {
-        let replicas = group.replicas.iter().map(|replica| {
-            let mut client = replica.client()?;
+    fn connect(deployment: &Deployment) -> Result<Self> {
+        let replicas = deployment.replicas()?.nodes.iter().map(|replica| {
+            let mut client = Client::connect(replica)?;
             // A replica of a linearizable shard answers reads only after this. Other servers may reject it.
             client.ask(&["READONLY"])?;
             Ok(client)
         });
         Ok(Self {
-            primary: group.primary.client()?,
+            primary: deployment.client()?,
             replicas: replicas.collect::<Result<_>>()?,
             count: 0,
         })
@@ -396,18 +361,5 @@ mod tests {
             assert_eq!(ack.allowed_names(), compared);
             assert_eq!(ack.checked(&["all".to_owned()]).unwrap(), ["all"]);
         }
-    }
-
-    #[test]
-    fn login_of_a_broker_is_refused_without_being_quoted() {
-        for url in ["nats://me:sesame@log", "kafka://log?sasl.password=sesame"] {
-            assert!(
-                !without_login(url)
-                    .unwrap_err()
-                    .to_string()
-                    .contains("sesame")
-            );
-        }
-        without_login("nats://log:4222").unwrap();
     }
 }

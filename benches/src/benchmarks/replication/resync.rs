@@ -5,18 +5,20 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
+use dovetail_testkit::{Replicated, eventually};
 
-use super::group::{Group, SYNC_TIMEOUT, addr_of, offset};
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{self, BYTES_OR_RANGE, CORES, KEYS, megabytes};
 use crate::load::{Client, OpenLoop, Request, Requests, SET, ValueSizes, wait_until};
+use crate::measure::Process;
 use crate::parameters::{Only, Parameter, Scenario, parameters};
 use crate::record::row::Span;
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
-use crate::server::await_idle;
+use crate::server::replicas::{addr_of, offset};
+use crate::server::{SYNC_TIMEOUT, await_idle};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "resync",
@@ -92,16 +94,20 @@ const COUNTERS: [(&str, Metric); 3] = [
 ];
 
 /// Fills a primary, and measures the full resync of a new replica. Returns both, and SETs of their keys.
-fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
+fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Replicated, Requests)> {
     let scenario = trial.scenario;
     let keys = scenario.get(KEYS);
-    let mut group = Group::of_primary(trial)?;
+    let mut group = Replicated {
+        primary: trial.testbed.primary(trial.system)?,
+        replicas: trial.testbed.replicas(trial.system, 1)?,
+    };
     let mut primary = common::fill_strings(trial, &group.primary, keys)?;
     if let Some(backlog) = scenario.get(BACKLOG_SIZE) {
         primary.configure("repl-backlog-size", &backlog.to_string())?;
     }
 
-    let mut replica = group.start_replica(trial)?;
+    group.replicas[0].restart()?;
+    let mut replica = Client::connect(&group.replicas[0])?;
     if let Some(buffer) = scenario.get(BUFFER) {
         let limit = format!("replica {buffer} 0 0");
         primary.configure("client-output-buffer-limit", &limit)?;
@@ -111,7 +117,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
 
     let resync = || {
         let begin = Instant::now();
-        replica.follow(group.primary.addr)?;
+        replica.follow(group.primary.public_address())?;
         wait_until(SYNC_TIMEOUT, "the replica has no link", || {
             replica.has_primary()
         })?;
@@ -121,8 +127,9 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
         idle.context("after the full resync")?;
         Ok(seconds)
     };
-    let watched = || group.replicas[0].process.usage_during(resync);
-    let ((seconds, replica_usage), primary_usage) = group.primary.process.usage_during(watched)?;
+    let watched = || Process::of(&group.replicas[0])?.usage_during(resync);
+    let ((seconds, replica_usage), primary_usage) =
+        Process::of(&group.primary)?.usage_during(watched)?;
 
     row.put(FIRST_RESYNC, seconds);
     for (role, usage) in [("primary", primary_usage), ("replica", replica_usage)] {
@@ -133,19 +140,23 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
 }
 
 /// Lets the replica miss writes, and measures what it needs to catch up.
-fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
+fn outage(prepared: (Replicated, Requests), row: &mut Row) -> Result<()> {
     let (group, sets) = prepared;
     let scenario = row.scenario.clone();
     if scenario.get(MISSED_BYTES) == 0 {
         return Ok(());
     }
-    let addr = group.primary.addr;
-    let mut primary = group.primary.client()?;
-    let mut replica = group.replicas[0].client()?;
+    let addr = group.primary.public_address();
+    let mut primary = Client::connect(&group.primary)?;
+    let mut replica = Client::connect(&group.replicas[0])?;
     let broken = Proxy::to(addr.port())?;
     broken.refuse(true);
     replica.follow(addr_of(&broken))?;
-    group.await_online(0)?;
+    eventually(group.nodes(), || {
+        let online = group.primary.info()?.online_replicas().count();
+        ensure!(online == 0, "the replica is still online");
+        Ok(())
+    })?;
     let from = offset(&mut primary)?;
     write_missed(&scenario, &mut primary)?;
     let missed = offset(&mut primary)?.saturating_sub(from);

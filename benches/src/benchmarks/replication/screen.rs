@@ -3,11 +3,9 @@
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
 use crate::benchmarks::replay::{self, WORKLOAD};
-use crate::benchmarks::replication::ack;
 use crate::benchmarks::replication::link::LINK_ACK;
 use crate::benchmarks::replication::modes::{
-    BROKER, DELAY, LAG, LATENCY, LINEARIZABLE, LOST, MEAN_LATENCY, RATE, READ_LATENCY,
-    REPLICA_COUNT, THROUGHPUT, UNDELAYED,
+    LAG, LATENCY, LOST, MEAN_LATENCY, RATE, READ_LATENCY, THROUGHPUT,
 };
 use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
@@ -19,7 +17,8 @@ use crate::report::screen::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio
 use crate::report::screen::{
     Advice, Screen, directives_of, figure, listed, name_cell, with_short_names,
 };
-use crate::server::Kind;
+use crate::server::replicas::{LINEARIZABLE, UNDELAYED};
+use crate::server::{BROKER, DELAY, Kind, REPLICAS, ack};
 
 const WRITE: (&str, Metric) = ("write (ms)", LATENCY);
 const READ: (&str, Metric) = ("read (ms)", READ_LATENCY);
@@ -295,7 +294,8 @@ fn advantage(row: &Row, other: &Row) -> String {
 
 fn directives(section: &Section, row: &Row) -> Vec<String> {
     let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
-    let selecting = mode.map(|mode| ack::directives(mode, row.scenario.get(REPLICA_COUNT)));
+    let selecting =
+        mode.map(|mode| ack::directives(mode, row.scenario.get(REPLICAS).unwrap_or(ack::REPLICAS)));
     [
         directives_of(section, row, &[]),
         selecting.unwrap_or_default(),
@@ -306,7 +306,7 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
 fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
     let [rate, replicas, delay] = [
         scenario.text(RATE),
-        scenario.text(REPLICA_COUNT),
+        scenario.text(REPLICAS),
         scenario.text(DELAY),
     ];
     let load = match replay::caption(section) {

@@ -14,7 +14,7 @@ use super::stream::{Streams, is_staggered};
 use super::suite::Dataset;
 use crate::load::{Client, CountedLoad, Outcome, gcd};
 use crate::parameters::rounded_down;
-use crate::server::{System, Target, Testbed};
+use crate::server::{Deployment, System, Testbed};
 
 /// The share of the declared number of keys by which a dataset may differ. Scripts add a few keys of their own.
 const KEYS_TOLERANCE: f64 = 0.001;
@@ -34,7 +34,7 @@ pub(super) fn start_filled(
     system: &System,
     dataset: &Dataset,
     seed: u64,
-) -> Result<Target> {
+) -> Result<Deployment> {
     ensure!(
         !dataset.is_in_file || system.remote.is_none(),
         OVERWRITES_RDB
@@ -42,7 +42,7 @@ pub(super) fn start_filled(
 
     let directives = dataset.directives.iter();
     let options = directives.flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
-    let server = Target::start(&system.with_options(options), testbed);
+    let server = Deployment::empty(&system.with_options(options), testbed);
     let server = server.or_else(|error| {
         ensure_directives(testbed, system, dataset)?;
         Err(error)
@@ -72,7 +72,7 @@ pub(super) fn start_filled(
 
 /// Fails if the server lacks a directive of the dataset, or does not even start without them.
 fn ensure_directives(testbed: &Testbed, system: &System, dataset: &Dataset) -> Result<()> {
-    let server = Target::start(system, testbed)?;
+    let server = Deployment::empty(system, testbed)?;
     let mut client = server.client()?;
     for (name, _) in &dataset.directives {
         let is_known = !client.call(&["CONFIG", "GET", name])?.elements().is_empty();
@@ -105,7 +105,7 @@ pub(super) struct Sample {
 /// commands. The turns go round the connections.
 #[derive(Debug)]
 pub(super) struct Runner<'a> {
-    server: &'a Target,
+    server: &'a Deployment,
     load: &'a Load,
     connections: CountedLoad,
     streams: Streams<'a>,
@@ -122,7 +122,7 @@ fn turn_of(load: &Load) -> (u64, u64) {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn connect(server: &'a Target, load: &'a Load, seed: u64) -> Result<Self> {
+    pub(super) fn connect(server: &'a Deployment, load: &'a Load, seed: u64) -> Result<Self> {
         let saves = load
             .commands
             .iter()

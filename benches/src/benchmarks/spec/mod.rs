@@ -21,7 +21,7 @@ use super::common::{self, CORES, SECONDS};
 use crate::parameters::{Parameter, Role, Scenario, parameters, values_of};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, order, progress};
-use crate::server::Target;
+use crate::server::Deployment;
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "spec",
@@ -89,7 +89,7 @@ const BYTES_PER_BYTE: f64 = 3.0;
 const SHORT: f64 = 0.005;
 
 /// A running server for each system, or the reason why there is none.
-type Servers = Vec<Result<Target, String>>;
+type Servers = Vec<Result<Deployment, String>>;
 
 /// Runs all selected scenarios. Those with the same dataset share their filled servers if they can.
 fn round(round: &mut Round) -> Result<()> {
@@ -330,7 +330,7 @@ fn mean_cpu_seconds(samples: &[Sample]) -> f64 {
 
 /// Measures a scenario once on one server, and adds the result to `row`.
 fn measure_once(
-    server: &Target,
+    server: &Deployment,
     runner: &mut Result<Runner<'_>, String>,
     test: &Test,
     turns: u64,
@@ -343,7 +343,7 @@ fn measure_once(
 
 /// Runs `measure`, and adds the hit ratio of the server during that time to `row`.
 fn with_hit_ratio(
-    server: &Target,
+    server: &Deployment,
     row: &mut Row,
     measure: impl FnOnce(&mut Row) -> Result<(), String>,
 ) -> Result<(), String> {
@@ -362,7 +362,7 @@ fn is_admin(command: &memtier::Command) -> bool {
 }
 
 /// Fails if a load that reads an RDB file has not brought its keys back.
-fn check_loaded_file(server: &Target, test: &Test, sample: &Sample) -> Result<()> {
+fn check_loaded_file(server: &Deployment, test: &Test, sample: &Sample) -> Result<()> {
     if test.dataset.is_in_file && sample.outcome.counts.errors == 0 {
         ensure_declared_keys(&mut server.client()?, &test.dataset)?;
     }
@@ -371,7 +371,7 @@ fn check_loaded_file(server: &Target, test: &Test, sample: &Sample) -> Result<()
 
 /// How many changes each server has made to its data; `None` if one does not tell.
 fn changes(servers: &Servers) -> Option<Vec<u64>> {
-    let count = |server: &Target| {
+    let count = |server: &Deployment| {
         let info = server.client()?.info("persistence")?;
         info.integer("rdb_changes_since_last_save")
     };
@@ -383,7 +383,7 @@ fn changes(servers: &Servers) -> Option<Vec<u64>> {
 }
 
 /// How many reads of a server have found their key, and how many there were.
-fn lookups(server: &Target) -> Option<(f64, f64)> {
+fn lookups(server: &Deployment) -> Option<(f64, f64)> {
     let info = server.client().ok()?.info("stats").ok()?;
     let hits = info.integer("keyspace_hits").ok()?;
     let misses = info.integer("keyspace_misses").ok()?;

@@ -76,7 +76,7 @@ impl Filled {
 }
 
 fn has_store(system: &System) -> bool {
-    let args = system.command_on(0);
+    let args = system.command_line();
     let option = args.windows(2).rfind(|pair| pair[0] == "--tiered-store");
     option.is_some_and(|pair| pair[1] != "none")
 }

@@ -4,11 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use dovetail_testkit::Value;
+use dovetail_testkit::{Node, Replicated, Value};
 
 use super::{Console, Demonstration, TIMEOUT, is_error};
-use crate::benchmarks::replication::group::{Group, NO_SYNC_DELAY};
-use crate::load::{texts, wait_until};
+use crate::load::{Client, texts, wait_until};
 use crate::record::Transcript;
 use crate::round::Trial;
 use crate::server::variants::aof_options;
@@ -75,7 +74,7 @@ fn execute_then_log(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()>
     let popped = transcript.ask(console, "SPOP cards")?;
     transcript.ask(console, "EXPIRE name 3600")?;
 
-    let logged = show_aof(transcript, &server)?.concat();
+    let logged = show_aof(transcript, server.directory())?.concat();
     let has = |start: &str| logged.iter().any(|command| command.starts_with(start));
     let removal = format!("SREM cards {}", popped.trim_matches('"'));
     transcript.check(
@@ -96,7 +95,7 @@ fn write_during_rewrite(trial: Trial<'_>, transcript: &mut Transcript) -> Result
     await_idle(&mut server.client()?)?;
     transcript.remark("The rewrite ends.");
 
-    let files = show_aof(transcript, &server)?;
+    let files = show_aof(transcript, server.directory())?;
     let has = |file: &[String], command: &str| file.iter().any(|logged| logged == command);
     transcript.check(
         "the base has the data from before the rewrite",
@@ -108,7 +107,7 @@ fn write_during_rewrite(trial: Trial<'_>, transcript: &mut Transcript) -> Result
     );
 
     transcript.remark("The server is killed, and starts again.");
-    let server = server.restart(&system, None)?;
+    let server = server.restart()?;
     let visits = transcript.ask(&mut Console::of("server", &server), "GET visits")?;
     transcript.check("a restart brings back every write", visits == "\"4\"");
     Ok(())
@@ -146,11 +145,11 @@ fn overlap_write_and_rewrite(trial: Trial<'_>, transcript: &mut Transcript) -> R
 }
 
 fn on_replica(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
-    let mut group = Group::of_primary(trial)?;
+    let testbed = trial.testbed;
     let system = &trial.system.with_options(aof_options(READABLE_AOF));
-    group.add_replicas(Trial { system, ..trial }, 1, group.primary.addr)?;
+    let mut group = Replicated::of(testbed.primary(trial.system)?, testbed.replicas(system, 1)?)?;
     let saver = &group.replicas[0];
-    let mut client = saver.client()?;
+    let mut client = Client::connect(saver)?;
     // A replica rewrites its AOF after a full resync.
     await_idle(&mut client)?;
 
@@ -163,50 +162,45 @@ fn on_replica(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     let is_saved = |files: &[Vec<String>]| files.concat().contains(&"SET name Ada".to_owned());
     // A replica can show a write before its file has it.
     wait_until(TIMEOUT, "the replica has not logged the write", || {
-        Ok(show_aof(&mut Transcript::default(), saver).is_ok_and(|files| is_saved(&files)))
+        Ok(show_aof(&mut Transcript::default(), saver.dir()).is_ok_and(|files| is_saved(&files)))
     })?;
     await_idle(&mut client)?;
-    show_aof(transcript, saver)?;
+    show_aof(transcript, saver.dir())?;
 
     transcript.remark("The primary is killed, and starts again. The replica reconnects.");
-    let system = trial.system.with_options(NO_SYNC_DELAY);
-    let restarted = group.primary.restart(&system, None)?;
-    let mut of_primary = restarted.client()?;
+    group.primary.restart()?;
+    let mut of_primary = Client::connect(&group.primary)?;
     wait_until(TIMEOUT, "the replica has not reconnected", || {
         let has_asked = of_primary.info("stats")?.integer("sync_full")? > 0;
         Ok(has_asked && client.has_primary()?)
     })?;
     await_idle(&mut client)?;
 
-    let on_primary = transcript.ask(&mut Console::of("primary", &restarted), "GET name")?;
+    let on_primary = transcript.ask(&mut Console::of("primary", &group.primary), "GET name")?;
     let on_replica = transcript.ask(replica, "GET name")?;
-    let saved = show_aof(transcript, saver)?;
+    let saved = show_aof(transcript, saver.dir())?;
     transcript.check("the primary comes back empty", on_primary == "(nil)");
     let is_erased = on_replica == "(nil)" && !is_saved(&saved);
     transcript.check("the replica erases its data", is_erased);
 
     if client.product_version().starts_with("dovetail") {
         transcript.remark("The replica has set these files aside.");
-        let kept = show_aof_in(transcript, &only_copy(saver)?)?;
+        let kept = show_aof(transcript, &only_copy(saver)?)?;
         transcript.check("the replica has set its data aside", is_saved(&kept));
     }
     Ok(())
 }
 
 /// The directory of the copy that `server` has set aside.
-fn only_copy(server: &Server) -> Result<PathBuf> {
-    let entries = fs::read_dir(server.directory().join("set-aside"))?;
+fn only_copy(server: &Node) -> Result<PathBuf> {
+    let entries = fs::read_dir(server.dir().join("set-aside"))?;
     let mut paths = entries.flatten().map(|entry| entry.path());
     let copy = paths.find(|path| path.is_dir());
     copy.context("the replica has set nothing aside")
 }
 
 /// Records the files that the AOF's manifest lists. Returns the commands of each, the base first.
-fn show_aof(transcript: &mut Transcript, server: &Server) -> Result<Vec<Vec<String>>> {
-    show_aof_in(transcript, server.directory())
-}
-
-fn show_aof_in(transcript: &mut Transcript, dir: &Path) -> Result<Vec<Vec<String>>> {
+fn show_aof(transcript: &mut Transcript, dir: &Path) -> Result<Vec<Vec<String>>> {
     let folder = dir.join(FOLDER);
     let manifest = fs::read_to_string(folder.join("appendonly.aof.manifest"));
     let manifest = manifest.context("reading the manifest of the AOF")?;

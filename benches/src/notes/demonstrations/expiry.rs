@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Console, Demonstration};
-use crate::benchmarks::replication::group::Group;
+use crate::load::Client;
 use crate::record::Transcript;
 use crate::round::Trial;
 
@@ -32,9 +32,7 @@ fn lazy(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     let system = &trial
         .system
         .with_options(["--enable-debug-command", "local"]);
-    let trial = Trial { system, ..trial };
-    let mut group = Group::of_primary(trial)?;
-    group.add_replicas(trial, 1, group.primary.addr)?;
+    let group = trial.testbed.replicated(system, 1)?;
     let primary = &mut Console::of("primary", &group.primary);
     let replica = &mut Console::of("replica", &group.replicas[0]);
 
@@ -50,7 +48,7 @@ fn lazy(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
         hidden == NIL && on_replica == ONE,
     );
 
-    let mut monitor = group.replicas[0].client()?;
+    let mut monitor = Client::connect(&group.replicas[0])?;
     monitor.call(&["MONITOR"])?;
     let before = transcript.ask(primary, "DBSIZE")?;
     let read = transcript.ask_until(primary, "GET session", |reply| reply == NIL)?;

@@ -1,11 +1,11 @@
 //! The parts of a failover: the promotion of a replica, how sentinels find each other, and their majority.
 
 use anyhow::Result;
+use dovetail_testkit::Sentinels;
 
 use super::{Console, Demonstration, TIMEOUT, shown};
-use crate::benchmarks::replication::group::Group;
 use crate::benchmarks::replication::sentinels::{self, NAME};
-use crate::load::{texts, wait_until};
+use crate::load::{Client, texts, wait_until};
 use crate::parameters::Scenario;
 use crate::record::Transcript;
 use crate::round::Trial;
@@ -59,15 +59,14 @@ const HELLO_CHANNEL: &str = "__sentinel__:hello";
 const DOWN_AFTER_MS: &str = "200";
 
 fn promotion(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
-    let mut group = Group::of_primary(trial)?;
-    group.add_replicas(trial, 1, group.primary.addr)?;
+    let mut group = trial.testbed.replicated(trial.system, 1)?;
     let replica = &mut Console::of("replica", &group.replicas[0]);
     transcript.ask(&mut Console::of("primary", &group.primary), "SET name Ada")?;
     transcript.ask_until(replica, "GET name", |reply| reply == "\"Ada\"")?;
 
     transcript.remark("The primary is killed.");
-    group.primary.kill_now()?;
-    let mut client = group.replicas[0].client()?;
+    group.primary.send_kill()?;
+    let mut client = Client::connect(&group.replicas[0])?;
     wait_until(TIMEOUT, "the replica still has its link", || {
         Ok(!client.has_primary()?)
     })?;
@@ -89,24 +88,19 @@ fn promotion(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     Ok(())
 }
 
-fn sentinel_scenario() -> Scenario {
-    Scenario(vec![("down-after".to_owned(), DOWN_AFTER_MS.to_owned())])
-}
-
 fn discovery(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
-    let scenario = &sentinel_scenario();
-    let trial = Trial { scenario, ..trial };
-    let primary = trial.start_server(&[])?;
-    let mut listener = primary.client()?;
+    let watched = trial.testbed.replicated(trial.system, 0)?;
+    let mut listener = Client::connect(&watched.primary)?;
     let subscribed = listener.call(&["SUBSCRIBE", HELLO_CHANNEL])?;
     transcript
         .lines
         .push(format!("primary> SUBSCRIBE {HELLO_CHANNEL}"));
     transcript.lines.push(shown(&subscribed));
 
-    let first = sentinels::start_one(trial, primary.addr, 1, &[])?;
-    let second = sentinels::start_one(trial, primary.addr, 2, &[])?;
-    let ports = [first.addr.port(), second.addr.port()].map(|port| port.to_string());
+    let nodes = trial.testbed.sentinels(trial.system, 2)?;
+    let sentinels = Sentinels::of(nodes, &watched, NAME, "")?;
+    let (first, second) = (&sentinels.nodes[0], &sentinels.nodes[1]);
+    let ports = [first.port(), second.port()].map(|port| port.to_string());
     transcript.remark(&format!(
         "Two sentinels start, on the ports {} and {}. Each knows only the primary.",
         ports[0], ports[1]
@@ -124,7 +118,7 @@ fn discovery(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
     })?;
 
     // A sentinel counts itself, too.
-    for (prompt, sentinel) in [("sentinel 1", &first), ("sentinel 2", &second)] {
+    for (prompt, sentinel) in [("sentinel 1", first), ("sentinel 2", second)] {
         let console = &mut Console::of(prompt, sentinel);
         let counts_both = |reply: &str| usable_sentinels(reply) == Some(2);
         let reply = transcript.ask_until(console, &check_quorum(), counts_both)?;
@@ -134,14 +128,13 @@ fn discovery(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
 }
 
 fn majority(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
-    let scenario = &sentinel_scenario();
+    let scenario = &Scenario::from(vec![format!("down-after={DOWN_AFTER_MS}")]);
     let trial = Trial { scenario, ..trial };
-    let primary = trial.start_server(&[])?;
+    let watched = trial.testbed.replicated(trial.system, 0)?;
 
     for size in [3, 4, 5] {
         transcript.remark(&format!("A new group of {size} sentinels starts."));
-        // The last sentinel knows all the others from its start.
-        let mut group = sentinels::start(trial, primary.addr, size)?;
+        let mut group = sentinels::start(trial, &watched, size)?.nodes;
         let console = &mut Console::of("sentinel", &group[size - 1]);
 
         let needed = size / 2 + 1;

@@ -8,7 +8,6 @@ pub(super) mod expiry;
 pub(super) mod failover;
 pub(super) mod partition;
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,7 +16,7 @@ use anyhow::Result;
 use dovetail_testkit::Value;
 
 use super::peers::system_name;
-use crate::load::{Client, wait_until};
+use crate::load::{Client, Endpoint, wait_until};
 use crate::parameters::Scenario;
 use crate::record::Transcript;
 use crate::round::Trial;
@@ -82,15 +81,15 @@ pub(crate) fn perform_all(
 #[derive(Debug)]
 struct Console {
     prompt: &'static str,
-    addr: SocketAddr,
+    endpoint: Endpoint,
     client: Option<Client>,
 }
 
 impl Console {
-    fn of(prompt: &'static str, server: &Server) -> Self {
+    fn of(prompt: &'static str, server: impl Into<Endpoint>) -> Self {
         Self {
             prompt,
-            addr: server.addr,
+            endpoint: server.into(),
             client: None,
         }
     }
@@ -98,7 +97,7 @@ impl Console {
     /// Sends a command without recording it.
     fn ask(&mut self, command: &str) -> Result<Value> {
         let open = self.client.take();
-        let mut client = open.map_or_else(|| Client::connect(self.addr), Ok)?;
+        let mut client = open.map_or_else(|| Client::connect(&self.endpoint), Ok)?;
         let reply = client.ask(&Vec::from_iter(command.split(' ')))?;
         // A primary without a majority disconnects a client that it refuses.
         if !reply.is_error() {

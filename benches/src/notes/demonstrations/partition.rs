@@ -1,14 +1,15 @@
 //! The CAP theorem: one partition, which cuts a primary off from both replicas, under each acknowledgement policy.
 
 use anyhow::Result;
+use dovetail_testkit::Replicated;
 use dovetail_testkit::proxy::Proxy;
 
 use super::{Console, Demonstration, TIMEOUT, is_error};
-use crate::benchmarks::replication::ack::{self, REPLICAS};
-use crate::benchmarks::replication::group::{Group, addr_of};
-use crate::load::wait_until;
+use crate::load::{Client, wait_until};
 use crate::record::Transcript;
 use crate::round::Trial;
+use crate::server::ack::{self, REPLICAS};
+use crate::server::replicas::{addr_of, await_writes, is_linearizable};
 
 pub(crate) static ASYNC: Demonstration = Demonstration {
     name: "partition-async",
@@ -105,14 +106,13 @@ fn partition(trial: Trial<'_>, transcript: &mut Transcript, policy: Policy) -> R
     let mut system = trial.system.clone();
     system.settings.push(format!("ack={}", policy.name()));
     let system = &ack::configured(&system, REPLICAS)?;
-    let trial = Trial { system, ..trial };
-    let mut group = Group::of_primary(trial)?;
-    let uplink = Proxy::to(group.primary.addr.port())?;
-    group.add_replicas(trial, REPLICAS, addr_of(&uplink))?;
-    group.await_writes()?;
-    if group.is_linearizable()? {
-        let mut client = group.primary.client()?;
-        client.configure("repl-ack-timeout-ms", PATIENCE_MS)?;
+    let mut primary = trial.testbed.primary(system)?;
+    let uplink = Proxy::to(primary.port())?;
+    primary.set_public_address(addr_of(&uplink));
+    let group = Replicated::of(primary, trial.testbed.replicas(system, REPLICAS)?)?;
+    await_writes(&group)?;
+    if is_linearizable(&group.primary)? {
+        Client::connect(&group.primary)?.configure("repl-ack-timeout-ms", PATIENCE_MS)?;
     }
 
     transcript.remark("The network fails between A, the primary, and its replicas B and C.");
@@ -155,16 +155,16 @@ fn partition(trial: Trial<'_>, transcript: &mut Transcript, policy: Policy) -> R
 }
 
 /// Makes the first replica the primary of the second, and writes to it.
-fn take_over(transcript: &mut Transcript, group: &Group, policy: Policy) -> Result<Side> {
+fn take_over(transcript: &mut Transcript, group: &Replicated, policy: Policy) -> Result<Side> {
     let (successor, follower) = (&group.replicas[0], &group.replicas[1]);
     let b = &mut Console::of("B", successor);
     transcript.ask(b, "REPLICAOF NO ONE")?;
     transcript.remark("C is made a replica of B.");
-    let mut of_follower = follower.client()?;
-    of_follower.follow(successor.addr)?;
+    let mut of_follower = Client::connect(follower)?;
+    of_follower.follow(successor.public_address())?;
 
     // A refusal proves something only once B has its replica, and no longer waits to be confirmed as the primary.
-    let mut of_successor = successor.client()?;
+    let mut of_successor = Client::connect(successor)?;
     wait_until(TIMEOUT, "the new primary has not settled", || {
         let info = of_successor.info("replication")?;
         let is_settled = matches!(

@@ -6,10 +6,10 @@ use anyhow::{Result, ensure};
 use dovetail_seam::replication::{AckPolicyEntry, LINK_HOST};
 use dovetail_server::Backends;
 
+use super::systems::{Kind, System};
 use crate::parameters::{Only, Parameter, owned, values_of};
 use crate::plugins::{self, DURABLE, LEASE, LOG, WAIT, WITH_POLICY};
 use crate::round::Round;
-use crate::server::{Kind, System};
 
 /// The directives that the parameter `ack` decides.
 pub(crate) const MODE: (&str, Only) = ("replication-mode", WITHOUT_QUORUM);
@@ -32,7 +32,7 @@ pub(crate) const REPLICAS: usize = 2;
 const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
 
 /// The options for `ack=durable`, besides the list of the members.
-pub(super) const DURABLE_OPTIONS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+const DURABLE_OPTIONS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 /// How changes reach the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,11 +70,33 @@ pub(super) fn link_and_mode(system: &System) -> Option<(&str, &str)> {
     links.any(|link| link.name == name).then_some((name, mode))
 }
 
-/// Gives each system a copy for each value of `ack`, if the parameter has any.
+/// Gives each system a copy for each value of `ack`, if the parameter has any. A null responder has nothing to replicate.
 pub(crate) fn split_systems(round: &mut Round) -> Result<()> {
-    if !values_of(&round.params, ACK.name).is_empty() {
-        round.split_systems_by(ACK.name)?;
+    if values_of(&round.params, ACK.name).is_empty() {
+        return Ok(());
     }
+
+    let is_null = |system: &mut System| system.kind.is_null();
+    let null_responders: Vec<_> = round.systems.extract_if(.., is_null).collect();
+    round.split_systems_by(ACK.name)?;
+    for system in &mut round.systems {
+        let has_persistence = |setting: &String| setting.starts_with("persistence=");
+        if route(system) == Route::Members && !system.settings.iter().any(has_persistence) {
+            *system = system.with_defaults(DURABLE_OPTIONS);
+        }
+    }
+    round.systems.extend(null_responders);
+    Ok(())
+}
+
+/// Fails if other parameters have taken away what makes `ack=durable` durable.
+pub(super) fn ensure_durable(system: &System) -> Result<()> {
+    let directives = system.directives();
+    let has = |name, value| directives.get(name).is_some_and(|given| given == value);
+    ensure!(
+        has("appendonly", "yes") && has("appendfsync", "always"),
+        "ack=durable syncs each write, so it needs an AOF with appendfsync always"
+    );
     Ok(())
 }
 
@@ -139,7 +161,7 @@ pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
 pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
     ensure!(
         route(system) != Route::Members,
-        "not supported: only `replication` and `requests` start quorum-members"
+        "not supported: quorum-members elect their primary themselves; `replication` fails it"
     );
     ensure!(
         route(system) == Route::Direct,
@@ -152,7 +174,7 @@ pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
     };
 
     let has_lease = system
-        .command_on(0)
+        .command_line()
         .iter()
         .any(|arg| arg == LEASE_OPTION[0]);
     let copies = (replicas + 1).to_string();

@@ -26,8 +26,8 @@ use futures_util::{StreamExt as _, stream};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::oneshot;
 
+use super::systems::System;
 use crate::parameters::owned;
-use crate::server::System;
 
 /// The value of `replication-link`.
 const LINK: &str = "emulated-broker";

@@ -8,11 +8,14 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use dovetail_testkit::process::TempDir;
 
-use super::persistence::save_command;
-use super::replay::{Plan, Recording, Replay};
+use super::process::Server;
+use super::saves::{save, save_command};
+use super::setup::Files;
+use super::systems::System;
+use super::testbed::Testbed;
 use crate::load::Client;
+use crate::load::recorded::{Plan, Recording, Replay};
 use crate::round::Trial;
-use crate::server::{Server, System, Testbed, save};
 
 /// Systems that differ only in these directives write the same files.
 const SAME_FILES: [&str; 3] = ["poller", "appendfsync", "save"];
@@ -27,18 +30,22 @@ const POSTPONE_EXPIRY: &str = "\
     return page[1]";
 
 /// Starts a new server with the initial keys, for [`Replay::resume`].
-pub(super) fn start_server(trial: Trial<'_>, recording: &Arc<Recording>) -> Result<Server> {
+pub(crate) fn start_server(trial: Trial<'_>, recording: &Arc<Recording>) -> Result<Server> {
     let testbed = trial.testbed;
     let directory = directory(trial.system, testbed, recording)?;
     testbed.start_in(trial.system, directory, testbed.pinning.server)
 }
 
-/// A new directory from which `system` loads the initial keys.
-pub(super) fn directory(
+/// The files from which a deployment of `system` loads the initial keys, for [`Replay::resume`].
+pub(crate) fn files(
     system: &System,
     testbed: &Testbed,
     recording: &Arc<Recording>,
-) -> Result<TempDir> {
+) -> Result<Files> {
+    directory(system, testbed, recording).map(Files::Folder)
+}
+
+fn directory(system: &System, testbed: &Testbed, recording: &Arc<Recording>) -> Result<TempDir> {
     if !recording.has_plain_copies() {
         return testbed.scratch();
     }
@@ -49,7 +56,9 @@ pub(super) fn directory(
 }
 
 fn write_files(system: &System, testbed: &Testbed, recording: &Arc<Recording>) -> Result<TempDir> {
-    let system = system.with_options(["--save", "", "--appendfsync", "no"]);
+    let system = system
+        .plain()
+        .with_options(["--save", "", "--appendfsync", "no"]);
     let server = Server::start(&system, testbed.scratch()?, testbed.pinning.server)?;
     Replay::restore_keys(recording, server.addr)?;
 
@@ -86,8 +95,8 @@ fn postpone_expiry(client: &mut Client) -> Result<()> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SetupTimes {
     /// From copying the files until the sample can begin.
-    pub(super) start: f64,
-    pub(super) save: f64,
+    pub(crate) start: f64,
+    pub(crate) save: f64,
 }
 
 impl SetupTimes {
@@ -98,7 +107,7 @@ impl SetupTimes {
         recording: &Arc<Recording>,
         sample: Duration,
     ) -> Result<Self> {
-        let system = &system.with_options(["--save", ""]);
+        let system = &system.plain().with_options(["--save", ""]);
         directory(system, testbed, recording)?;
 
         let begin = Instant::now();
