@@ -160,7 +160,7 @@ impl Job {
 
     pub(super) fn has_dovetail(&self) -> bool {
         let mut servers = self.servers().iter();
-        servers.any(|system| matches!(system.kind, Kind::Dovetail(_)))
+        servers.any(|system| matches!(system.kind, Kind::Dovetail(_)) && system.remote.is_none())
     }
 
     fn measures(&self, peer: &System) -> bool {

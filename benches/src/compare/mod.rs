@@ -29,7 +29,7 @@ use crate::record::journal::Output;
 use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::{Outline, Round};
-use crate::server::variants;
+use crate::server::variants::{self, SERVER};
 use crate::server::{Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
 use crate::version;
 
@@ -164,6 +164,14 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
 
     let mut invocations = suite::invocations(entries, &params)?;
     suite::keep_named(&mut invocations, &args.names)?;
+
+    // Local servers have no network to cross, so only the user can put them beside a remote one.
+    if args.programs.remotes.are_given() && values_of(&params, SERVER).is_empty() {
+        for Invocation { given, params, .. } in &mut invocations {
+            given.retain(|(param, _)| param != SERVER);
+            params.retain(|(param, _)| param != SERVER);
+        }
+    }
     Ok(invocations)
 }
 
