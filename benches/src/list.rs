@@ -39,7 +39,7 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
         .map(|row| row.name)
         .collect();
     line("pollers", &pollers.join(" "), "");
-    for system in variants::combine(programs.find_systems()?, &[], &std::env::temp_dir())? {
+    for system in variants::combine(programs.find_systems()?, &Vec::new(), &std::env::temp_dir())? {
         line("server", &system.name, &system.command.join(" "));
     }
 

@@ -90,7 +90,6 @@ fn execute_then_log(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()>
 }
 
 fn write_during_rewrite(trial: Trial<'_>, transcript: &mut Transcript) -> Result<()> {
-    let system = trial.system.with_options(aof_options(READABLE_AOF));
     let server = overlap_write_and_rewrite(trial, transcript)?;
     await_idle(&mut server.client()?)?;
     transcript.remark("The rewrite ends.");

@@ -20,7 +20,7 @@ use crate::load::{Client, Endpoint, wait_until};
 use crate::parameters::Scenario;
 use crate::record::Transcript;
 use crate::round::Trial;
-use crate::server::{Originals, Pinning, Server, System, Testbed};
+use crate::server::{Originals, Pinning, System, Testbed};
 
 /// How long a demonstration waits for an event.
 const TIMEOUT: Duration = Duration::from_secs(60);
