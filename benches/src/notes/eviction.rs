@@ -5,9 +5,9 @@ use anyhow::Result;
 use super::peers::variant;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict};
 use crate::benchmarks::eviction::{
-    EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, KEYS_AT_END, REFUSED, WITH_TTL,
+    EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, HIT_RATIO, KEYS_AT_END, REFUSED, WITH_TTL,
 };
-use crate::benchmarks::miss_ratio::HIT_RATIO;
+
 use crate::record::Row;
 use crate::server::Kind;
 

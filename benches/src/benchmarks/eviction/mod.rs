@@ -25,8 +25,8 @@ use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
 use super::miss_ratio::{
-    COLUMNS, FORMAT, HEADER, HIT_RATIO, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
-    WARM_UP, need_of_traces, warm_up_of,
+    COLUMNS, FORMAT, HEADER, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
+    need_of_traces, warm_up_of,
 };
 use super::replay::{self, WORKLOAD};
 use crate::load::{Client, Endpoint};
@@ -154,6 +154,7 @@ pub(crate) const EVICTABLE: Parameter<Option<&str>> = Parameter::patterns(
 
 /// The labels of the results.
 pub(crate) const MISSES: Metric = Metric::detail("misses", Unit::Percent).labeled("misses, %");
+pub(crate) const HIT_RATIO: Metric = Metric::higher_is_better("hit ratio", Unit::Percent);
 pub(crate) const LOST: Metric = Metric::highest("permanent keys lost", Unit::Number);
 pub(crate) const PERMANENT_KEYS: Metric = Metric::detail("permanent keys", Unit::Number);
 /// The note of a row whose setup can evict only cache entries.
