@@ -7,7 +7,7 @@ use anyhow::Result;
 use dovetail_tests::Client;
 
 use crate::cell::{Cell, Writes};
-use crate::group::{Group, PRIMARY, run, run_all};
+use crate::group::{Group, PRIMARY, run_all};
 use crate::shape::{Pipeline, Words, command_with, key, text};
 
 /// The writer sends one pipeline in each interval. It pauses longer after more than a steady pipeline.
@@ -149,7 +149,7 @@ pub(crate) fn stall_readers(group: &Group<'_>) -> Result<()> {
     for nth in 0..READERS {
         set_page("page")?;
         let mut reader = group.client(PRIMARY)?;
-        run(&mut reader, "PING")?;
+        reader.run("PING")?;
         reader.send_raw(&requests)?;
         readers.push(reader);
 

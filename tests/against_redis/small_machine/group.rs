@@ -1,13 +1,15 @@
 //! The servers of a trial: a primary and its replicas, each on a machine of its own.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_tests::process::{ReservedPort, is_dovetail};
+use dovetail_tests::node::logs;
+use dovetail_tests::process::is_dovetail;
 use dovetail_tests::proxy::Proxy;
-use dovetail_tests::{Address, Client, Launch, Server, Value};
+use dovetail_tests::{Client, Info, Launch, Members, Node, Value};
 
 use crate::MB;
 use crate::cell::{Cell, Disk, Link, Operation, Topology};
@@ -25,11 +27,9 @@ pub(crate) const RECEIVER: usize = 1;
 const CACHE_PERCENT: u64 = 60;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How many lines of the subject's log a failure shows.
-const LOG_LINES: usize = 10;
 
 pub(crate) struct Group<'a> {
-    nodes: Vec<Node>,
+    pub(crate) nodes: Vec<Node>,
     /// The position of the server that has the small machine.
     pub(crate) subject: usize,
     /// The way from the replicas to the primary, if it is to be slow.
@@ -38,15 +38,6 @@ pub(crate) struct Group<'a> {
     pub(crate) machine: &'a Machine,
     patience: Duration,
 }
-
-struct Node {
-    launch: Launch,
-    port: ReservedPort,
-    server: Server,
-}
-
-/// One reply to `INFO`.
-pub(crate) struct Info(String);
 
 /// The number of servers in a cell, and the position of its subject.
 pub(crate) fn layout(cell: Cell) -> (usize, usize) {
@@ -71,27 +62,27 @@ impl<'a> Group<'a> {
         machines: &'a [Machine],
         patience: Duration,
     ) -> Result<Self> {
-        let ports = machines.iter().map(|_| ReservedPort::new());
-        let ports = ports.collect::<Result<Vec<_>>>()?;
-        let link = (cell.link == Link::Slow).then(|| Proxy::to(ports[PRIMARY].number()));
-        let link = link.transpose()?;
-
-        let mut public_ports = Vec::from_iter(ports.iter().map(ReservedPort::number));
-        if let Some(link) = &link {
-            public_ports[PRIMARY] = link.port();
-        }
-
         let mut nodes = Vec::new();
-        for (position, (machine, port)) in machines.iter().zip(ports).enumerate() {
+        for machine in machines {
             let launch = configure(&machine.install(program)?, cell, machine);
-            let launch = join(launch, cell, position, &public_ports);
-            let server = launch.spawn(port.number())?;
-            nodes.push(Node {
-                launch,
-                port,
-                server,
-            });
+            nodes.push(Node::new(&launch.with_timeout(patience))?);
         }
+
+        let link = (cell.link == Link::Slow).then(|| Proxy::to(nodes[PRIMARY].port()));
+        let link = link.transpose()?;
+        if let Some(link) = &link {
+            nodes[PRIMARY].set_public_address((Ipv4Addr::LOCALHOST, link.port()).into());
+        }
+
+        if cell.topology == Topology::Members && is_dovetail(program) {
+            join_as_members(&mut nodes);
+        } else {
+            let primary = format!("127.0.0.1 {}", nodes[PRIMARY].public_address().port());
+            for replica in &mut nodes[RECEIVER..] {
+                replica.set_option("replicaof", &primary);
+            }
+        }
+        nodes.iter_mut().try_for_each(Node::spawn)?;
 
         let (_, subject) = layout(cell);
         Ok(Self {
@@ -107,40 +98,8 @@ impl<'a> Group<'a> {
         self.nodes.len()
     }
 
-    pub(crate) fn server(&self, position: usize) -> &Server {
-        &self.nodes[position].server
-    }
-
     pub(crate) fn client(&self, position: usize) -> Result<Client> {
-        let port = self.nodes[position].port.number();
-        Client::connect_with_timeout(&Address::local(port), self.patience)
-    }
-
-    /// Kills a server, and starts it again with the same files and port.
-    pub(crate) fn restart(&mut self, position: usize) -> Result<()> {
-        let Node {
-            launch,
-            port,
-            server,
-        } = self.nodes.remove(position);
-        let folder = server.into_dir();
-
-        // With io_uring, the listening socket outlives the process for a moment.
-        let address = Address::local(port.number());
-        self.wait("the port is closed", || {
-            Ok(Client::connect(&address).is_err())
-        })?;
-
-        let server = launch.spawn_in(folder, port.number())?;
-        self.nodes.insert(
-            position,
-            Node {
-                launch,
-                port,
-                server,
-            },
-        );
-        Ok(())
+        self.nodes[position].client()
     }
 
     /// Waits for an event, but gives up as soon as the subject's machine has run out of memory.
@@ -168,7 +127,7 @@ impl<'a> Group<'a> {
     pub(crate) fn await_primary_with(&self, replicas: usize) -> Result<()> {
         let is_ready = || -> Result<bool> {
             let mut client = self.client(PRIMARY)?;
-            let online = Info::of(&mut client)?.0.matches("state=online").count();
+            let online = info(&mut client)?.online_replicas().count();
             Ok(online >= replicas && !client.say("DEL nothing")?.is_error())
         };
         // It refuses connections while it starts, and a member closes them until it is elected.
@@ -178,12 +137,12 @@ impl<'a> Group<'a> {
     /// Waits until each replica has applied all that the primary has now.
     pub(crate) fn await_replicas(&self) -> Result<()> {
         let mut primary = self.client(PRIMARY)?;
-        let goal = Info::of(&mut primary)?.number("master_repl_offset")?;
+        let goal = info(&mut primary)?.number("master_repl_offset")?;
 
         for position in RECEIVER..self.len() {
             let mut replica = self.client(position)?;
             self.wait("the replicas have caught up", || {
-                let (ours, theirs) = (Info::of(&mut replica)?, Info::of(&mut primary)?);
+                let (ours, theirs) = (info(&mut replica)?, info(&mut primary)?);
                 Ok(ours.text("master_link_status")? == "up"
                     && ours.text("master_replid")? == theirs.text("master_replid")?
                     && ours.number("master_repl_offset")? >= goal)
@@ -200,19 +159,16 @@ impl<'a> Group<'a> {
             "aof_rewrite_scheduled",
         ];
         self.wait("no save or rewrite runs", || {
-            let info = Info::of(client)?;
-            Ok(JOBS
-                .iter()
-                .all(|job| info.text(job).is_ok_and(|flag| flag == "0")))
+            let info = info(client)?;
+            let flags = JOBS.iter().map(|job| info.number(job));
+            Ok(flags.sum::<Result<u64>>()? == 0)
         })?;
-        Info::of(client)
+        info(client)
     }
 
     /// The end of the subject's log.
     pub(crate) fn log(&self) -> String {
-        let log = self.nodes.get(self.subject).map(|node| node.server.log());
-        let lines = Vec::from_iter(log.iter().flat_map(|log| log.lines()));
-        lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
+        logs([&self.nodes[self.subject]])
     }
 }
 
@@ -247,34 +203,26 @@ fn configure(program: &Path, cell: Cell, machine: &Machine) -> Launch {
     launch
 }
 
-/// Gives the server at `position` its role in the group that has these `ports`.
-fn join(launch: Launch, cell: Cell, position: usize, ports: &[u16]) -> Launch {
-    if cell.topology == Topology::Members && is_dovetail(launch.program()) {
-        let members = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{port}")));
+/// Only the first member can be elected.
+fn join_as_members(nodes: &mut [Node]) {
+    Members::configure(nodes);
+    for (position, node) in nodes.iter_mut().enumerate() {
         let priority = if position == PRIMARY { "100" } else { "0" };
-        return launch
-            .option("quorum-members", &members.join(" "))
+        let launch = node
+            .launch()
+            .clone()
             .without("appendfsync")
             .option("replica-priority", priority)
-            .option("replica-announce-ip", "127.0.0.1")
-            .option("replica-announce-port", &ports[position].to_string())
             .option("quorum-replica-reads", "yes")
             // Otherwise, a member would continue from the primary's AOF, and need no full resync.
             .option("repl-backlog-disk-size", "0");
-    }
-
-    if position == PRIMARY {
-        launch
-    } else {
-        launch.option("replicaof", &format!("127.0.0.1 {}", ports[PRIMARY]))
+        node.set_launch(&launch);
     }
 }
 
-/// Runs a command that must succeed.
-pub(crate) fn run(client: &mut Client, line: &str) -> Result<Value> {
-    let reply = client.say(line).with_context(|| line.to_owned())?;
-    ensure!(!reply.is_error(), "{line}: {reply}");
-    Ok(reply)
+/// The sections of `INFO` that the suite needs.
+pub(crate) fn info(client: &mut Client) -> Result<Info> {
+    client.info_of("persistence replication stats")
 }
 
 /// Sends `count` encoded requests, which must all succeed.
@@ -287,23 +235,4 @@ pub(crate) fn run_all(client: &mut Client, requests: &[u8], count: usize) -> Res
         ensure!(!has_failed, "a request fails: {reply}");
     }
     Ok(replies)
-}
-
-impl Info {
-    pub(crate) fn of(client: &mut Client) -> Result<Self> {
-        Ok(Self(
-            run(client, "INFO persistence replication stats")?.text(),
-        ))
-    }
-
-    /// A missing field is an error, so that no check passes for lack of it.
-    pub(crate) fn text(&self, name: &str) -> Result<&str> {
-        let value = self.0.split_once(&format!("\n{name}:"));
-        let value = value.and_then(|(_, rest)| rest.lines().next());
-        value.with_context(|| format!("INFO has no field {name}"))
-    }
-
-    pub(crate) fn number(&self, name: &str) -> Result<u64> {
-        Ok(self.text(name)?.parse()?)
-    }
 }

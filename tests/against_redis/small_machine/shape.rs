@@ -10,7 +10,7 @@ use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::group::{run, run_all};
+use crate::group::run_all;
 use crate::types::{Element, SmallWrite, Type};
 
 pub(crate) const TYPICAL_BYTES: usize = 800;
@@ -201,7 +201,7 @@ impl Shape {
         values: usize,
         small_writes: usize,
     ) -> Result<Vec<Value>> {
-        let keys = run(client, "DBSIZE")?.integer().unwrap_or(0);
+        let keys = client.run("DBSIZE")?.integer().unwrap_or(0);
         ensure!(
             usize::try_from(keys)? >= values + self.amount.other_keys,
             "data are missing: there are only {keys} keys"

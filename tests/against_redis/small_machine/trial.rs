@@ -13,7 +13,7 @@ use dovetail_tests::proxy::{Direction, ProxyConditions};
 use crate::MB;
 use crate::cell::{Cell, Disk, Operation, Topology};
 use crate::clients::{Writer, load_in_bulk, stall_readers};
-use crate::group::{self, BACKLOG_BYTES, Group, Info, PRIMARY, RECEIVER, run, run_all};
+use crate::group::{self, BACKLOG_BYTES, Group, PRIMARY, RECEIVER, info, run_all};
 use crate::machine::{Machine, Size};
 use crate::shape::{Pipeline, command_with, key};
 
@@ -94,7 +94,7 @@ impl Trial<'_> {
                 .unwrap_or_else(|| anyhow!("it hit a child process"));
             result = Err(effect.context("killed for lack of memory"));
         }
-        let with_log = |error| anyhow!("{error:#}; its log ends with:\n{}", scene.group.log());
+        let with_log = |error| anyhow!("{error:#}{}", scene.group.log());
         Ok(Outcome {
             peak_memory,
             ran_out_of_memory,
@@ -110,10 +110,10 @@ impl Trial<'_> {
         scene.fill()?;
 
         let mut client = scene.group.client(PRIMARY)?;
-        run(&mut client, "MEMORY PURGE")?;
+        client.run("MEMORY PURGE")?;
         let memory = machines[0].used_memory()?;
 
-        run(&mut client, "SAVE")?;
+        client.run("SAVE")?;
         Ok(AtRest {
             memory,
             snapshot_bytes: fs::metadata(machines[0].dir().join(SNAPSHOT_FILE))?.len(),
@@ -178,7 +178,7 @@ impl Scene<'_> {
             if replicas > 0 {
                 // Otherwise, the primary's memory would depend on how far the replicas happen to lag.
                 self.group.wait("the replicas have the batch", || {
-                    let acknowledged = run(&mut client, &format!("WAIT {replicas} 100"))?;
+                    let acknowledged = client.run(&format!("WAIT {replicas} 100"))?;
                     Ok(acknowledged.integer() == Some(replicas))
                 })?;
             }
@@ -216,7 +216,7 @@ impl Scene<'_> {
     }
 
     fn request(&self, line: &str) -> Result<()> {
-        run(&mut self.group.client(PRIMARY)?, line).map(drop)
+        self.group.nodes[PRIMARY].run(line).map(drop)
     }
 
     fn refill(&self) -> Result<()> {
@@ -240,7 +240,7 @@ impl Scene<'_> {
     }
 
     fn restart(&mut self) -> Result<()> {
-        self.group.restart(PRIMARY)?;
+        self.group.nodes[PRIMARY].spawn()?;
         self.group.await_primary()
     }
 
@@ -249,26 +249,26 @@ impl Scene<'_> {
         const VALUE_BYTES: u64 = 16 << 10;
 
         let mut client = self.group.client(PRIMARY)?;
-        self.group.server(RECEIVER).signal("STOP")?;
-        run(&mut client, "CLIENT KILL TYPE replica")?;
+        self.group.nodes[RECEIVER].server()?.signal("STOP")?;
+        client.run("CLIENT KILL TYPE replica")?;
         self.group.await_primary_with(self.group.len() - 2)?;
 
         let write = command_with("SET missed", &"x".repeat(usize::try_from(VALUE_BYTES)?));
         for _ in 0..3 * BACKLOG_BYTES / VALUE_BYTES {
             run_all(&mut client, &write, 1)?;
         }
-        run(&mut client, "DEL missed").map(drop)
+        client.run("DEL missed").map(drop)
     }
 
     fn crash_primary(&mut self) -> Result<()> {
         let mut client = self.group.client(PRIMARY)?;
-        run(&mut client, "SAVE")?;
-        run(&mut client, "SET lost yes")?;
+        client.run("SAVE")?;
+        client.run("SET lost yes")?;
         self.group.await_replicas()?;
 
         // The replica must not come back before its link is slow.
-        self.group.server(RECEIVER).signal("STOP")?;
-        self.group.restart(PRIMARY)?;
+        self.group.nodes[RECEIVER].server()?.signal("STOP")?;
+        self.group.nodes[PRIMARY].spawn()?;
         self.group.await_primary_with(0)?;
         self.resync()
     }
@@ -276,11 +276,11 @@ impl Scene<'_> {
     /// Lets the frozen receiver go on, and waits for the end of its full resync.
     fn resync(&mut self) -> Result<()> {
         let mut primary = self.group.client(PRIMARY)?;
-        let earlier_syncs = Info::of(&mut primary)?.number("sync_full")?;
+        let earlier_syncs = info(&mut primary)?.number("sync_full")?;
 
         self.while_writing(|group| {
             let Some(link) = &group.link else {
-                group.server(RECEIVER).signal("CONT")?;
+                group.nodes[RECEIVER].server()?.signal("CONT")?;
                 return group.await_replicas();
             };
 
@@ -291,7 +291,7 @@ impl Scene<'_> {
             let carried = || link.carried_by_all(Direction::FromServer);
             let end_of_crawl = carried() + CRAWL_BYTES;
             link.set(Direction::FromServer, crawl);
-            group.server(RECEIVER).signal("CONT")?;
+            group.nodes[RECEIVER].server()?.signal("CONT")?;
             group.wait(
                 "the transfer is under way",
                 || Ok(carried() >= end_of_crawl),
@@ -301,7 +301,7 @@ impl Scene<'_> {
             group.await_replicas()
         })?;
 
-        let syncs = Info::of(&mut primary)?.number("sync_full")?;
+        let syncs = info(&mut primary)?.number("sync_full")?;
         ensure!(syncs > earlier_syncs, "the replica needed no full resync");
         Ok(())
     }
@@ -341,7 +341,7 @@ impl Scene<'_> {
         let mut primary = PRIMARY;
         if self.cell.subject_is_replica() && self.cell.topology == Topology::Plain {
             primary = RECEIVER;
-            run(&mut self.group.client(primary)?, "REPLICAOF NO ONE")?;
+            self.group.nodes[primary].run("REPLICAOF NO ONE")?;
         }
 
         // A save after the filling is a cell of its own. A second save shows more only if it needs room beside the first.
@@ -352,7 +352,7 @@ impl Scene<'_> {
         if self.cell.has_usable_disk() && !is_covered {
             save(&self.group)?;
         }
-        run(&mut self.group.client(primary)?, "SET last yes").map(drop)
+        self.group.nodes[primary].run("SET last yes").map(drop)
     }
 }
 
