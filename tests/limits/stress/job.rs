@@ -1,11 +1,12 @@
 //! The background jobs: how an operator starts each one, and sees that it is done.
 
+use std::net::Ipv4Addr;
+
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_tests::replicas::replicate_from;
-use dovetail_tests::{Client, Value};
+use dovetail_tests::{Client, Info, Value};
 
 use crate::data;
-use crate::servers::{Info, MAXMEMORY, Servers, run};
+use crate::servers::{MAXMEMORY, Servers};
 use crate::trouble::{Pace, Trouble};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,11 +44,11 @@ impl Job {
         let more_room = format!("CONFIG SET maxmemory {}", MAXMEMORY * 3 / 2);
         match self {
             Self::Eviction | Self::Spilling => {
-                run(primary, &more_room)?;
+                primary.run(&more_room)?;
                 data::add_cache_entries(primary)
             }
             Self::Defragmentation => {
-                run(primary, &format!("{more_room} activedefrag no"))?;
+                primary.run(&format!("{more_room} activedefrag no"))?;
                 data::add_cache_entries(primary)?;
                 data::thin_out_cache_entries(primary)
             }
@@ -61,16 +62,21 @@ impl Job {
 
     pub(crate) fn start(self, servers: &Servers, trouble: Trouble) -> Result<RunningJob> {
         let mut primary = servers.primary.client()?;
-        let before = Info::of(&mut primary)?;
-        let mut tell_primary = |line: &str| run(&mut primary, line).map(drop);
+        let before = primary.info_of("default")?;
+        let mut tell_primary = |line: &str| primary.run(line).map(drop);
 
         match self {
             Self::Snapshot => tell_primary("BGSAVE SCHEDULE")?,
             Self::Rewrite => tell_primary("BGREWRITEAOF")?,
             Self::FullSync if trouble == Trouble::Replica(Pace::Slow) => {
-                replicate_from(servers.receiver(), servers.link.port())?;
+                servers
+                    .receiver()
+                    .follow(servers.primary.public_address())?;
             }
-            Self::FullSync => replicate_from(servers.receiver(), servers.primary.port())?,
+            Self::FullSync => {
+                let direct = (Ipv4Addr::LOCALHOST, servers.primary.port());
+                servers.receiver().follow(direct.into())?;
+            }
             Self::Eviction | Self::Spilling => {
                 tell_primary(&format!("CONFIG SET maxmemory {MAXMEMORY}"))?
             }
@@ -78,7 +84,7 @@ impl Job {
                 "CONFIG SET maxmemory {MAXMEMORY} activedefrag yes"
             ))?,
             Self::SlotMigration => {
-                let target = run(&mut servers.receiver().client()?, "CLUSTER MYID")?.text();
+                let target = servers.receiver().id()?;
                 tell_primary(&format!(
                     "CLUSTER MIGRATESLOTS SLOTSRANGE 0 16383 NODE {target}"
                 ))?;
@@ -113,7 +119,7 @@ pub(crate) struct RunningJob {
 impl RunningJob {
     /// Whether the job has succeeded. Fails if the server has given it up.
     pub(crate) fn is_done(&mut self) -> Result<bool> {
-        let info = Info::of(&mut self.client)?;
+        let info = self.client.info_of("default")?;
         let has_grown = |name| anyhow::Ok(info.number(name)? > self.before.number(name)?);
 
         Ok(match self.job {
@@ -142,7 +148,7 @@ impl RunningJob {
             }
             Job::SlotMigration if self.has_migrated => true,
             Job::SlotMigration => {
-                let tasks = run(&mut self.client, "CLUSTER GETSLOTMIGRATIONS")?;
+                let tasks = self.client.run("CLUSTER GETSLOTMIGRATIONS")?;
                 let task = tasks.elements().first().context("no migration is known")?;
                 match field(task, "state")?.text().as_str() {
                     "failed" | "cancelled" => {
@@ -156,7 +162,7 @@ impl RunningJob {
                 self.has_migrated
             }
             Job::Indexing => {
-                let index = run(&mut self.client, "FT.INFO titles")?;
+                let index = self.client.run("FT.INFO titles")?;
                 field(&index, "indexing")?.integer() == Some(0)
             }
         })

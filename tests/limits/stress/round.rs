@@ -10,16 +10,16 @@ use std::sync::OnceLock;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::setup::{release_subject, subject};
-use dovetail_tests::{Server, until};
+use dovetail_tests::{Node, until};
 
 use crate::job::{Job, RunningJob};
 use crate::load::Load;
 use crate::plan::Round;
 use crate::servers::{
-    self, Info, MACHINE_MEMORY, MAXMEMORY, Poller, Servers, executor_time, has_aof, peak_memory,
+    MACHINE_MEMORY, MAXMEMORY, Poller, Servers, executor_time, has_aof, peak_memory,
 };
 use crate::trouble::{DISK_RATE, LINK_RATE, Pace, Trouble};
 use crate::verdict::{Check, Outcome};
@@ -275,7 +275,7 @@ impl<'a> Run<'a> {
 
     /// Starts the job, and watches the server until the job is done or out of time.
     fn run_job(&mut self) -> Result<RunningJob> {
-        let pid = self.servers.primary.pid();
+        let pid = self.servers.primary.server()?.pid();
         let start = Instant::now();
         let cpu_at_start = executor_time(pid)?;
         let mut job = self.round.job.start(self.servers, self.round.trouble)?;
@@ -347,13 +347,14 @@ impl<'a> Run<'a> {
             .measure(Check::ServesClients, served, are_both_served);
 
         // All requests are valid. Redirections begin when a slot migration is done, and abort transactions.
-        let info = Info::of(&mut self.servers.primary.client()?)?;
+        let info = self.servers.primary.client()?.info_of("default")?;
         let is_redirection =
             |error: &str| error.starts_with("MOVED") || error.starts_with("EXECABORT");
-        for error in info.errors().filter(|error| !is_redirection(error)) {
+        let errors = info.with_prefix("errorstat_");
+        for (error, count) in errors.filter(|(error, _)| !is_redirection(error)) {
             self.outcome.measure(
                 Check::ServesClients,
-                format!("error replies {error}"),
+                format!("error replies {error}:{count}"),
                 false,
             );
         }
@@ -367,33 +368,31 @@ impl<'a> Run<'a> {
         let mut primary = self.servers.primary.client()?;
         until("the release of buffers", || {
             thread::sleep(WATCH_PERIOD);
-            let info = Info::of(&mut primary)?;
+            let info = primary.info_of("default")?;
             let is_released = info.number("mem_clients_normal")? <= IDLE_CLIENT_MEMORY
                 && info.number("used_memory")? <= MAXMEMORY + MAXMEMORY / 10;
             Ok(is_released.then_some(()))
         })?;
 
         let owner = self.holders_of_documents(job)[0];
-        servers::run(&mut owner.client()?, "SET recovered yes")?;
+        owner.run("SET recovered yes")?;
         let mut group = self.primary_and_replicas();
         if self.round.job == Job::SlotMigration {
             // The source and its replica follow the target now. The suite has delayed their resync until here.
-            servers::run(
-                &mut owner.client()?,
-                "CONFIG SET repl-diskless-sync-delay 0",
-            )?;
+            owner.run("CONFIG SET repl-diskless-sync-delay 0")?;
             group.insert(0, owner);
         }
+        let group: Vec<_> = group.into_iter().map(Node::server).collect::<Result<_>>()?;
         await_same_offset(&group)?;
 
-        let info = Info::of(&mut primary)?;
+        let info = primary.info_of("default")?;
         for status in ["rdb_last_bgsave_status", "aof_last_write_status"] {
-            ensure!(info.text(status)? == "ok", "{status} is not ok");
+            info.expect(status, "ok")?;
         }
         Ok(())
     }
 
-    fn primary_and_replicas(&self) -> Vec<&'a Server> {
+    fn primary_and_replicas(&self) -> Vec<&'a Node> {
         let mut all = vec![&self.servers.primary];
         all.extend(&self.servers.replica);
         if self.round.job == Job::FullSync {
@@ -403,7 +402,7 @@ impl<'a> Run<'a> {
     }
 
     /// The servers that must have all documents in the end. The first one accepts writes.
-    fn holders_of_documents(&self, job: &mut RunningJob) -> Vec<&'a Server> {
+    fn holders_of_documents(&self, job: &mut RunningJob) -> Vec<&'a Node> {
         match (self.round.job, job.is_done()) {
             (Job::SlotMigration, Ok(true)) => vec![self.servers.receiver()],
             (Job::SlotMigration, _) => vec![&self.servers.primary],

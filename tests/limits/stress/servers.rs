@@ -1,20 +1,17 @@
 //! The servers of a round, with their settings, and what the kernel knows about them.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::net::Ipv4Addr;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, children, start_in_dir};
+use dovetail_tests::durable::{await_no_child, children};
 use dovetail_tests::preload::Library;
-use dovetail_tests::process::{TempDir, free_port, tail};
-use dovetail_tests::programs::write_script;
+use dovetail_tests::process::tail;
 use dovetail_tests::proxy::Proxy;
-use dovetail_tests::replicas::{
-    await_cluster, await_replication, await_same_offset, replicate_from,
-};
-use dovetail_tests::{Client, Launch, Server, Value};
+use dovetail_tests::{Cluster, Launch, Node};
 
 use crate::job::Job;
 use crate::trouble::{DISK_RATE, Trouble};
@@ -37,13 +34,13 @@ pub(crate) const POLLERS: [(&str, Poller); 2] =
     [("auto-poller", Poller::Auto), ("epoll", Poller::Epoll)];
 
 pub(crate) struct Servers {
-    pub(crate) primary: Server,
+    pub(crate) primary: Node,
     /// The way from replicas to the primary.
     pub(crate) link: Proxy,
     /// The replica that gets into trouble. It is up to date when the round begins.
-    pub(crate) replica: Option<Server>,
+    pub(crate) replica: Option<Node>,
     /// The empty server that gets the data in a full sync or a slot migration.
-    receiver: Option<Server>,
+    receiver: Option<Node>,
 }
 
 impl Servers {
@@ -54,35 +51,35 @@ impl Servers {
         trouble: Trouble,
         poller: Poller,
     ) -> Result<Self> {
-        let scripts = TempDir::new()?;
-        let limited = with_memory_limit(program, &scripts)?;
-        let launch_limited = || launch(&limited, job, poller);
+        // The server derives `maxmemory-clients auto` from this limit as from a container's, which only root could set.
+        let limit = format!("--data={MACHINE_MEMORY}:");
+        let limited = launch(program, job, poller).through(["prlimit", &limit]);
 
-        let primary = if trouble == Trouble::SlowDisk {
+        let mut primary = if trouble == Trouble::SlowDisk {
             let rate = format!("BYTES_PER_SECOND={DISK_RATE}");
             let disk = Library::build(include_str!("slow_disk.c"), &rate)?;
-            start_and_lift_limit(&disk.preload(launch_limited()?))?
+            start_and_lift_limit(&disk.preload(limited.clone()), job)?
         } else {
-            start_and_lift_limit(&launch_limited()?)?
+            start_and_lift_limit(&limited, job)?
         };
+        let link = Proxy::to(primary.port())?;
+        primary.set_public_address((Ipv4Addr::LOCALHOST, link.port()).into());
         let start_if = |is_needed: bool| {
-            let server = is_needed.then(|| start_and_lift_limit(&launch_limited()?));
-            server.transpose()
+            let node = is_needed.then(|| start_and_lift_limit(&limited, job));
+            node.transpose()
         };
-        let servers = Self {
-            link: Proxy::to(primary.port())?,
+        let mut servers = Self {
             primary,
+            link,
             replica: start_if(matches!(trouble, Trouble::Replica(_)))?,
             receiver: start_if(job.has_receiver())?,
         };
 
         if job == Job::SlotMigration {
-            servers.form_cluster()?;
+            servers = servers.form_cluster()?;
         } else if let Some(replica) = &servers.replica {
-            replicate_from(replica, servers.link.port())?;
-        }
-        if let Some(replica) = &servers.replica {
-            await_replication(replica)?;
+            replica.follow(servers.primary.public_address())?;
+            servers.primary.await_replicas(&[replica])?;
         }
 
         let mut client = servers.primary.client()?;
@@ -90,65 +87,53 @@ impl Servers {
         job.prepare(&mut client)?;
 
         if has_aof(job, trouble) {
-            run(&mut client, "CONFIG SET appendonly yes")?;
+            client.run("CONFIG SET appendonly yes")?;
         }
         await_no_child(&mut client)?;
         if let Some(replica) = &servers.replica {
-            await_same_offset(&[&servers.primary, replica])?;
+            servers.primary.await_replicas(&[replica])?;
         }
         Ok(servers)
     }
 
     /// Gives all slots to the primary.
-    fn form_cluster(&self) -> Result<()> {
-        let mut primary = self.primary.client()?;
-        let port = self.link.port();
-        run(
-            &mut primary,
-            &format!("CONFIG SET cluster-announce-port {port} cluster-allow-replica-migration no"),
-        )?;
-        run(&mut primary, "CLUSTER ADDSLOTSRANGE 0 16383")?;
-        let bus_port = run(&mut primary, "CONFIG GET cluster-port")?.elements()[1].text();
-
+    fn form_cluster(self) -> Result<Self> {
         // A primary that loses all its slots to an empty node becomes its replica, as in Redis. That resync is no part of the job.
-        run(
-            &mut self.receiver().client()?,
-            "CONFIG SET repl-diskless-sync-delay 3600",
-        )?;
+        self.receiver()
+            .run("CONFIG SET repl-diskless-sync-delay 3600")?;
 
-        for node in self.receiver.iter().chain(&self.replica) {
-            let mut node = node.client()?;
-            run(&mut node, "CONFIG SET cluster-allow-replica-migration no")?;
-            run(
-                &mut node,
-                &format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"),
-            )?;
-            await_cluster(&mut node)?;
+        let mut nodes = vec![self.primary];
+        nodes.extend(self.receiver.into_iter().chain(self.replica));
+        let cluster = Cluster::of(nodes, &Cluster::even_slots(1))?;
+        if cluster.nodes.len() == 3 {
+            cluster.replicate(2, 0)?;
         }
-        await_cluster(&mut primary)?;
 
-        if let Some(replica) = &self.replica {
-            let id = run(&mut primary, "CLUSTER MYID")?.text();
-            run(&mut replica.client()?, &format!("CLUSTER REPLICATE {id}"))?;
-            await_field(&mut primary, "connected_slaves", "1")?;
-        }
-        Ok(())
+        let mut nodes = cluster.nodes.into_iter();
+        Ok(Self {
+            primary: nodes.next().context("the cluster has a primary")?,
+            link: self.link,
+            receiver: nodes.next(),
+            replica: nodes.next(),
+        })
     }
 
-    pub(crate) fn receiver(&self) -> &Server {
+    pub(crate) fn receiver(&self) -> &Node {
         self.receiver.as_ref().expect("the job has a receiver")
     }
 
     /// The servers other than the primary.
-    pub(crate) fn followers(&self) -> impl Iterator<Item = &Server> {
+    pub(crate) fn followers(&self) -> impl Iterator<Item = &Node> {
         self.replica.iter().chain(&self.receiver)
     }
 
     /// Kills all servers, and starts the primary again from its AOF.
-    pub(crate) fn restart(self, program: &Path, job: Job, poller: Poller) -> Result<Server> {
+    pub(crate) fn restart(mut self, program: &Path, job: Job, poller: Poller) -> Result<Node> {
         drop((self.replica, self.receiver));
-        let launch = launch(program, job, poller)?.option("appendonly", "yes");
-        start_in_dir(&launch, self.primary.into_dir())
+        let launch = launch(program, job, poller).option("appendonly", "yes");
+        self.primary.set_launch(&launch);
+        self.primary.restart()?;
+        Ok(self.primary)
     }
 
     /// The end of the primary's log.
@@ -163,8 +148,8 @@ pub(crate) fn has_aof(job: Job, trouble: Trouble) -> bool {
 }
 
 /// The most bytes that a server has had resident, or, if that is more, what it and its children have now.
-pub(crate) fn peak_memory(server: &Server) -> Result<u64> {
-    let pid = server.pid();
+pub(crate) fn peak_memory(node: &Node) -> Result<u64> {
+    let pid = node.server()?.pid();
     let own = |name| kernel_bytes(pid, "status", name).context("the server has ended");
 
     let children = children(pid)?.into_iter();
@@ -172,32 +157,25 @@ pub(crate) fn peak_memory(server: &Server) -> Result<u64> {
     Ok(own("VmHWM:")?.max(own("VmRSS:")? + copied.sum::<u64>()))
 }
 
-/// Writes a script that runs `program` with a limit of [`MACHINE_MEMORY`]. The server derives `maxmemory-clients auto` from
-/// that limit as from a container's, which only root could set.
-fn with_memory_limit(program: &Path, scripts: &TempDir) -> Result<PathBuf> {
-    let name = program.file_name().context("the program has no name")?;
-    let script = scripts.path().join(name);
-    let (kilobytes, program) = (MACHINE_MEMORY / 1024, program.display());
-    write_script(
-        &script,
-        &format!("ulimit -S -d {kilobytes} && exec '{program}' \"$@\""),
-    )?;
-    Ok(script)
-}
-
 /// The server reads its limit only at the start. The limit must not stay, because it also counts pages that are not resident.
-fn start_and_lift_limit(launch: &Launch) -> Result<Server> {
-    let server = launch.start()?;
+fn start_and_lift_limit(launch: &Launch, job: Job) -> Result<Node> {
+    let mut node = Node::new(launch)?;
+    if job == Job::SlotMigration {
+        node.enable_cluster()?;
+    }
+    node.restart()?;
+
+    let pid = node.server()?.pid();
     let status = Command::new("prlimit")
-        .args([&format!("--pid={}", server.pid()), "--data=unlimited:"])
+        .args([&format!("--pid={pid}"), "--data=unlimited:"])
         .status()
         .context("running prlimit, of util-linux")?;
     ensure!(status.success(), "prlimit: {status}");
-    Ok(server)
+    Ok(node)
 }
 
 /// A cache that follows the sizing guide, and has the default settings otherwise.
-fn launch(program: &Path, job: Job, poller: Poller) -> Result<Launch> {
+fn launch(program: &Path, job: Job, poller: Poller) -> Launch {
     let mut launch = Launch::new(program)
         .without("save")
         .option("maxmemory", &MAXMEMORY.to_string())
@@ -208,49 +186,14 @@ fn launch(program: &Path, job: Job, poller: Poller) -> Result<Launch> {
         launch = launch.option("poller", "epoll");
     }
 
-    Ok(match job {
-        Job::SlotMigration => launch
-            .option("cluster-enabled", "yes")
-            .option("cluster-port", &free_port()?.to_string()),
+    match job {
+        Job::SlotMigration => launch.option("cluster-allow-replica-migration", "no"),
         Job::Spilling => launch.option("tiering", "yes"),
         // The documents have no TTL, so the choice of victims cannot excuse their loss.
         Job::Eviction => launch.option("maxmemory-policy", "volatile-lru"),
         Job::Snapshot | Job::Rewrite | Job::FullSync | Job::Defragmentation | Job::Indexing => {
             launch
         }
-    })
-}
-
-/// Runs a command that must succeed.
-pub(crate) fn run(client: &mut Client, line: &str) -> Result<Value> {
-    let reply = client.say(line)?;
-    ensure!(!reply.is_error(), "{line}: {reply}");
-    Ok(reply)
-}
-
-/// One reply to `INFO`. A missing field is an error, so that no check passes for lack of it.
-pub(crate) struct Info(String);
-
-impl Info {
-    pub(crate) fn of(client: &mut Client) -> Result<Self> {
-        Ok(Self(run(client, "INFO")?.text()))
-    }
-
-    pub(crate) fn text(&self, name: &str) -> Result<&str> {
-        let mut lines = self.0.lines();
-        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.with_context(|| format!("INFO has no field {name}"))
-    }
-
-    pub(crate) fn number(&self, name: &str) -> Result<u64> {
-        Ok(self.text(name)?.parse()?)
-    }
-
-    /// The error replies so far, such as `OOM:count=3`.
-    pub(crate) fn errors(&self) -> impl Iterator<Item = &str> {
-        self.0
-            .lines()
-            .filter_map(|line| line.strip_prefix("errorstat_"))
     }
 }
 

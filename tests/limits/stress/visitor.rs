@@ -41,7 +41,7 @@ impl Visitor {
     }
 
     pub(crate) fn run(self, servers: &Servers, timing: Timing, stop: &Stop) -> Result<Experience> {
-        let pid = servers.primary.pid();
+        let pid = servers.primary.server()?.pid();
         let mut client = servers.primary.client()?;
         if timing != Timing::Ignored {
             client.set_timeout(TIMEOUT)?;
