@@ -68,8 +68,8 @@ impl Comparison {
         let is_fleeting_key_over = SystemTime::now() > self.fleeting_until;
         let mut of_redis = None;
         self.in_each_group(|group, _| {
-            let node = group.node(server);
-            let found = data::read(node.client()?)?;
+            let host = group.host(server);
+            let found = data::read(host.client()?)?;
             let expected = of_redis.get_or_insert_with(|| found.clone());
             for ((command, reply), (_, expected)) in found.iter().zip(expected) {
                 ensure!(
@@ -81,7 +81,7 @@ impl Comparison {
             }
 
             if is_fleeting_key_over {
-                let exists = node.run("EXISTS fleeting")? == Value::Integer(1);
+                let exists = host.run("EXISTS fleeting")? == Value::Integer(1);
                 ensure!(
                     !exists,
                     "on {server}, the fleeting key has outlived its TTL"
@@ -95,7 +95,7 @@ impl Comparison {
     /// rule: Dovetail can resume more often, and on Redis it can depend on the time of a ping. So if the server has had a
     /// full sync in some groups only, it saves in the others.
     fn level_snapshots(&mut self, server: Name) -> Result<(), Breach> {
-        let has_synced_fully = |group: &mut Group| group.node(server).has_synced_fully();
+        let has_synced_fully = |group: &mut Group| group.host(server).has_synced_fully();
         if !self.layout[server].live.persistence.has_save_points()
             || !self.groups.iter_mut().any(has_synced_fully)
         {
@@ -103,7 +103,7 @@ impl Comparison {
         }
         self.in_each_group(|group, _| {
             if !has_synced_fully(group) {
-                group.node(server).run("SAVE")?;
+                group.host(server).run("SAVE")?;
             }
             Ok(())
         })

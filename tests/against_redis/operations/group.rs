@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::{Value, until};
+use dovetail_tests::node::logs;
+use dovetail_tests::{Info, Value, until};
 
+use crate::files::{configure, lose_data};
+use crate::host::{Host, unfinished_work};
 use crate::layout::{Layout, Name};
-use crate::node::{Info, Node};
 use crate::script::{Program, Step};
 
 /// The first pause between two looks at a group. Later ones are longer, to leave the CPU to hundreds of servers.
@@ -25,7 +27,7 @@ pub(crate) enum Kind {
 
 pub(crate) struct Group {
     pub(crate) kind: Kind,
-    nodes: Vec<Node>,
+    hosts: Vec<Host>,
 }
 
 /// The reason why a group is not quiet yet.
@@ -45,26 +47,26 @@ impl Kind {
 impl Group {
     /// Makes the folders and configuration files. No server runs yet.
     pub(crate) fn new(kind: Kind, layout: &Layout) -> Result<Self> {
-        let nodes = layout.names().map(|_| Node::new());
-        let nodes = nodes.collect::<Result<Vec<_>>>()?;
-        for (node, member) in nodes.iter().zip(&layout.0) {
-            let primary = member.file.primary.map(|name| nodes[name.0].port());
-            node.configure(member.file.persistence, primary)?;
+        let hosts = layout.names().map(|_| Host::new());
+        let hosts = hosts.collect::<Result<Vec<_>>>()?;
+        for (host, member) in hosts.iter().zip(&layout.0) {
+            let primary = member.file.primary.map(|name| hosts[name.0].node.port());
+            configure(&host.node, member.file.persistence, primary)?;
         }
-        Ok(Self { kind, nodes })
+        Ok(Self { kind, hosts })
     }
 
-    pub(crate) fn node(&mut self, name: Name) -> &mut Node {
-        &mut self.nodes[name.0]
+    pub(crate) fn host(&mut self, name: Name) -> &mut Host {
+        &mut self.hosts[name.0]
     }
 
     fn port(&self, name: Name) -> u16 {
-        self.nodes[name.0].port()
+        self.hosts[name.0].node.port()
     }
 
     /// Takes a step, whose result is `layout`. It does not wait for the consequences.
     pub(crate) fn take(&mut self, step: &Step, layout: &Layout) -> Result<()> {
-        self.nodes.iter_mut().for_each(Node::begin_step);
+        self.hosts.iter_mut().for_each(Host::begin_step);
         match *step {
             Step::Start {
                 server,
@@ -79,17 +81,17 @@ impl Group {
                     .collect();
 
                 self.signal(&late_replicas, "STOP")?;
-                self.node(server).start(program, loads_slowly)?;
+                self.host(server).start(program, loads_slowly)?;
                 self.check_first_role(server, layout)?;
                 self.finish_loading(server)?;
                 self.send(server, early_writes)?;
                 self.signal(&late_replicas, "CONT")
             }
-            Step::Stop(server) => self.node(server).stop(),
-            Step::Crash(server) => self.node(server).kill(),
-            Step::LoseFiles(server) => self.node(server).lose_files(),
-            Step::BackUp(server) => self.node(server).back_up(),
-            Step::Restore(server) => self.node(server).restore(),
+            Step::Stop(server) => self.host(server).stop(),
+            Step::Crash(server) => self.host(server).node.kill(),
+            Step::LoseFiles(server) => lose_data(&self.host(server).node),
+            Step::BackUp(server) => self.host(server).back_up(),
+            Step::Restore(server) => self.host(server).restore(),
             Step::TurnOnAof(server) => self.send(server, &["CONFIG SET appendonly yes"]),
             Step::Send(server, ref commands) => self.send(server, commands),
             Step::Follow { server, primary } => {
@@ -107,33 +109,33 @@ impl Group {
 
     fn send(&mut self, server: Name, commands: &[impl AsRef<str>]) -> Result<()> {
         for command in commands {
-            self.node(server).run(command.as_ref())?;
+            self.host(server).run(command.as_ref())?;
         }
         Ok(())
     }
 
     fn signal(&mut self, servers: &[Name], signal: &str) -> Result<()> {
         for server in servers {
-            self.node(*server).server()?.signal(signal)?;
+            self.host(*server).node.server()?.signal(signal)?;
         }
         Ok(())
     }
 
     /// Checks that a server that has just started reports its configured role, whether or not it is still loading.
     fn check_first_role(&mut self, server: Name, layout: &Layout) -> Result<()> {
-        let node = self.node(server);
+        let host = self.host(server);
         let questions = [vec!["INFO", "replication"], vec!["ROLE"], vec!["HELLO"]];
-        let Ok(replies) = node.client()?.pipeline(&questions) else {
-            let code = node.server()?.wait_exit()?;
+        let Ok(replies) = host.client()?.pipeline(&questions) else {
+            let code = host.node.server_mut()?.wait_exit()?;
             bail!("{server} does not start: its exit code is {code}");
         };
-        let info = Info(replies[0].text());
+        let info = Info::new(replies[0].text());
         let in_role = replies[1].elements().first().map(Value::text);
         let hello = replies[2].elements().iter().map(Value::text);
         let in_hello = hello.skip_while(|word| word != "role").nth(1);
 
         let roles = [
-            info.get("role"),
+            info.text("role")?,
             &in_role.unwrap_or_default(),
             &in_hello.unwrap_or_default(),
         ]
@@ -150,10 +152,10 @@ impl Group {
     }
 
     fn finish_loading(&mut self, server: Name) -> Result<()> {
-        let node = self.node(server);
-        node.run("CONFIG SET key-load-delay 0")?;
+        let host = self.host(server);
+        host.run("CONFIG SET key-load-delay 0")?;
         until("the end of loading", || {
-            Ok((node.info()?.get("loading") == "0").then_some(()))
+            Ok((host.info()?.number("loading")? == 0).then_some(()))
         })
     }
 
@@ -180,10 +182,10 @@ impl Group {
         // Syncs start saves and rewrites, so look for those only when all syncs are over.
         for server in layout.running() {
             let info = self
-                .node(server)
+                .host(server)
                 .info()
                 .with_context(|| server.to_string())?;
-            if let Some(work) = info.unfinished_work() {
+            if let Some(work) = unfinished_work(&info)? {
                 return Ok(Some(format!("{server} has {work}")));
             }
         }
@@ -191,15 +193,15 @@ impl Group {
     }
 
     fn unrest_of_link(&mut self, server: Name, layout: &Layout) -> Result<Unrest> {
-        let info = self.node(server).info()?;
+        let info = self.host(server).info()?;
         let Some(primary) = layout[server].live.primary else {
-            return Ok((info.get("role") != "master").then(|| "is no primary".to_owned()));
+            return Ok((info.text("role")? != "master").then(|| "is no primary".to_owned()));
         };
-        if info.get("master_port") != self.port(primary).to_string() {
+        if info.get("master_port") != Some(&self.port(primary).to_string()) {
             return Ok(Some(format!("is no replica of {primary}")));
         }
 
-        let is_connected = info.get("master_link_status") == "up";
+        let is_connected = info.text("master_link_status")? == "up";
         if !layout[primary].is_running {
             return Ok(is_connected.then(|| format!("has not noticed that {primary} is down")));
         }
@@ -208,22 +210,27 @@ impl Group {
             return Ok(None);
         }
 
-        let of_primary = self.node(primary).info()?;
-        let has_caught_up = is_connected
-            && of_primary.has_online_replica(self.port(server))
-            && position(&info) == position(&of_primary);
+        let of_primary = self.host(primary).info()?;
+        let port = self.port(server).to_string();
+        let is_online = of_primary
+            .online_replicas()
+            .any(|replica| replica.get("port") == Some(&port));
+        let has_caught_up = is_connected && is_online && position(&info)? == position(&of_primary)?;
         Ok((!has_caught_up).then(|| format!("does not follow {primary}")))
     }
 
     /// The end of each server's log.
     pub(crate) fn logs(&self) -> String {
-        let nodes = self.nodes.iter().enumerate();
-        nodes
-            .map(|(index, node)| node.end_of_log(Name(index)))
+        let hosts = self.hosts.iter().enumerate();
+        hosts
+            .map(|(index, host)| format!("\n{}:{}", Name(index), logs([&host.node])))
             .collect()
     }
 }
 
-fn position(info: &Info) -> (&str, &str) {
-    (info.get("master_replid"), info.get("master_repl_offset"))
+fn position(info: &Info) -> Result<(&str, &str)> {
+    Ok((
+        info.text("master_replid")?,
+        info.text("master_repl_offset")?,
+    ))
 }

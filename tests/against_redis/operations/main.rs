@@ -21,9 +21,10 @@
 
 mod comparison;
 mod data;
+mod files;
 mod group;
+mod host;
 mod layout;
-mod node;
 mod outages;
 mod script;
 

@@ -1,15 +1,15 @@
 //! A cluster as the watcher: two more primaries, which have one slot each and vote. It is armed by shortening the node timeout.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::process::ReservedPort;
+use dovetail_tests::Node;
+use dovetail_tests::node::logs;
 
 use super::eventually;
 use super::script::Validity;
 use super::watcher::{DOWN_AFTER_MS, Watcher};
+use crate::files::{add_config, configure};
+use crate::host::launch;
 use crate::layout::Persistence;
-use crate::node::Node;
 use crate::script::Program;
 
 /// No script takes this long.
@@ -19,57 +19,31 @@ const LAST_SLOT: usize = 16383;
 pub(super) struct Cluster {
     /// Voter `n` has slot `n`. The shard of the script has all others.
     voters: [Node; 2],
-    program: Program,
     validity: Validity,
-    /// The port of the cluster bus, by the port for clients.
-    bus_ports: BTreeMap<u16, ReservedPort>,
 }
 
 impl Cluster {
     pub(super) fn new(program: Program, validity: Validity) -> Result<Self> {
-        Ok(Self {
-            voters: [Node::new()?, Node::new()?],
-            program,
-            validity,
-            bus_ports: BTreeMap::new(),
-        })
-    }
-
-    /// Reserves a bus port for the node on `port`, and returns its directives.
-    fn directives(&mut self, port: u16) -> Result<String> {
-        let bus_port = ReservedPort::new()?;
-        let validity_factor = match self.validity {
-            // Data must not become too old because the machine is slow.
-            Validity::RecentData => 1000,
-            Validity::AnyData => 0,
+        let voter = || {
+            let mut voter = Node::new(&launch(program)?)?;
+            configure(&voter, Persistence::Off, None)?;
+            enable_cluster(&mut voter, validity)?;
+            anyhow::Ok(voter)
         };
-        // The barrier keeps the replicas from moving to the voters, which have none.
-        let lines = format!(
-            "cluster-enabled yes\n\
-             cluster-port {}\n\
-             cluster-node-timeout {UNARMED_NODE_TIMEOUT_MS}\n\
-             cluster-replica-validity-factor {validity_factor}\n\
-             cluster-migration-barrier 2\n",
-            bus_port.number()
-        );
-        self.bus_ports.insert(port, bus_port);
-        Ok(lines)
+        let voters = [voter()?, voter()?];
+        Ok(Self { voters, validity })
     }
 
     /// Introduces a node to the primary and the voters directly, because gossip is slow with a long node timeout.
     fn introduce(&self, node: &Node, primary: &Node) -> Result<()> {
-        for port in self.with_voters(&[primary]).map(Node::port) {
-            if port != node.port() {
-                let bus_port = self.bus_ports[&port].number();
-                node.ask(&format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"))?;
-            }
-        }
-        Ok(())
+        self.with_voters(&[primary])
+            .filter(|other| other.port() != node.port())
+            .try_for_each(|other| node.meet(other))
     }
 
     fn set_node_timeout(&self, servers: &[&Node], millis: u64) -> Result<()> {
         for node in self.with_voters(servers) {
-            node.ask(&format!("CONFIG SET cluster-node-timeout {millis}"))?;
+            node.run(&format!("CONFIG SET cluster-node-timeout {millis}"))?;
         }
         Ok(())
     }
@@ -80,25 +54,21 @@ impl Cluster {
 }
 
 impl Watcher for Cluster {
-    fn configure(&mut self, server: &Node) -> Result<()> {
-        server.add_config(&self.directives(server.port())?)
+    fn configure(&self, server: &mut Node) -> Result<()> {
+        enable_cluster(server, self.validity)
     }
 
     fn start(&mut self, primary: &Node) -> Result<()> {
-        for slot in 0..self.voters.len() {
-            let directives = self.directives(self.voters[slot].port())?;
-            let voter = &mut self.voters[slot];
-            voter.configure(Persistence::Off, None)?;
-            voter.add_config(&directives)?;
-            voter.start(self.program, false)?;
-            eventually(|| voter.ask(&format!("CLUSTER ADDSLOTS {slot}")))?;
+        self.restart()?;
+        for (slot, voter) in self.voters.iter().enumerate() {
+            voter.run(&format!("CLUSTER ADDSLOTS {slot}"))?;
         }
         let first_slot = self.voters.len();
-        primary.ask(&format!("CLUSTER ADDSLOTSRANGE {first_slot} {LAST_SLOT}"))?;
+        primary.run(&format!("CLUSTER ADDSLOTSRANGE {first_slot} {LAST_SLOT}"))?;
 
         // Equal epochs would be resolved at some later time, perhaps during a failover.
         for (epoch, node) in (1..).zip(self.with_voters(&[primary])) {
-            node.ask(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}"))?;
+            node.run(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}"))?;
         }
         self.voters
             .iter()
@@ -110,35 +80,33 @@ impl Watcher for Cluster {
     }
 
     fn restart(&mut self) -> Result<()> {
-        self.voters
-            .iter_mut()
-            .try_for_each(|voter| voter.start(self.program, false))
+        self.voters.iter_mut().try_for_each(Node::restart)
     }
 
     fn attach(&self, replica: &Node, primary: &Node) -> Result<()> {
         self.introduce(replica, primary)?;
-        let id = primary.ask("CLUSTER MYID")?.text();
-        eventually(|| replica.ask(&format!("CLUSTER REPLICATE {id}"))).map(drop)
+        let id = primary.id()?;
+        eventually(|| replica.run(&format!("CLUSTER REPLICATE {id}"))).map(drop)
     }
 
     fn check_view(&self, servers: &[&Node]) -> Result<()> {
         let mut roles = Vec::new();
         for node in self.with_voters(servers) {
-            let id = node.ask("CLUSTER MYID")?.text();
-            roles.push((id, node.ask_info()?.get("role").to_owned()));
+            let info = node.client()?.info_of("replication")?;
+            roles.push((node.id()?, info.text("role")?.to_owned()));
         }
 
         for node in self.with_voters(servers) {
-            let (port, view) = (node.port(), node.ask("CLUSTER NODES")?.text());
+            let (port, view) = (node.port(), node.run("CLUSTER NODES")?.text());
             for (id, role) in &roles {
                 ensure!(
                     flags(&view, id)? == role,
                     "port {port} does not take {id} for a healthy {role}:\n{view}"
                 );
             }
-            let state = node.ask("CLUSTER INFO")?.text();
+            let state = node.client()?.cluster_info()?;
             ensure!(
-                state.contains("cluster_state:ok"),
+                state.text("cluster_state")? == "ok",
                 "port {port} reports that the cluster is down"
             );
         }
@@ -157,7 +125,7 @@ impl Watcher for Cluster {
     fn has_tried(&self, servers: &[&Node]) -> Result<bool> {
         for server in servers {
             if !server
-                .ask("CLUSTER NODES")?
+                .run("CLUSTER NODES")?
                 .text()
                 .contains(" master,fail ")
             {
@@ -172,9 +140,24 @@ impl Watcher for Cluster {
     }
 
     fn logs(&self) -> String {
-        let logs = self.voters.iter().map(|voter| voter.end_of_log("a voter"));
-        logs.collect()
+        format!("\nthe voters:{}", logs(&self.voters))
     }
+}
+
+fn enable_cluster(node: &mut Node, validity: Validity) -> Result<()> {
+    let validity_factor = match validity {
+        // Data must not become too old because the machine is slow.
+        Validity::RecentData => 1000,
+        Validity::AnyData => 0,
+    };
+    // The barrier keeps the replicas from moving to the voters, which have none.
+    let lines = format!(
+        "cluster-node-timeout {UNARMED_NODE_TIMEOUT_MS}\n\
+         cluster-replica-validity-factor {validity_factor}\n\
+         cluster-migration-barrier 2\n"
+    );
+    add_config(node, &lines)?;
+    node.enable_cluster()
 }
 
 /// The flags of a node in a reply to `CLUSTER NODES`, without `myself`.

@@ -1,19 +1,24 @@
 //! Real servers and their watcher: how they take a step, and what must hold afterwards.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::ops::Range;
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_tests::Value;
+use dovetail_tests::durable::{children, send_signal};
+use dovetail_tests::node::logs;
+use dovetail_tests::process::CONFIG_FILE;
+use dovetail_tests::{Info, Node, Value, until};
 
 use super::cluster::Cluster;
 use super::eventually;
 use super::script::{FIRST_PRIMARY, Mode, Script, Step};
 use super::sentinel::Sentinel;
 use super::watcher::Watcher;
+use crate::files::{configure, lose_data};
 use crate::group::Kind;
+use crate::host::{launch, unfinished_work};
 use crate::layout::Name;
-use crate::node::Node;
 use crate::script::Program;
 
 /// With this pause after each key, a save outlasts a failover.
@@ -47,16 +52,16 @@ impl Deployment {
     /// Makes the folders and configuration files. No process runs yet.
     pub(super) fn new(kind: Kind, script: &Script) -> Result<Self> {
         let program = kind.program(script.watcher_in_mix);
-        let mut watcher: Box<dyn Watcher> = match script.mode {
+        let watcher: Box<dyn Watcher> = match script.mode {
             Mode::Sentinel => Box::new(Sentinel::new(program)?),
             Mode::Cluster(validity) => Box::new(Cluster::new(program, validity)?),
         };
 
         let mut servers = Vec::new();
         for (index, persistence) in script.servers.iter().enumerate() {
-            let node = Node::new()?;
-            node.configure(*persistence, None)?;
-            watcher.configure(&node)?;
+            let mut node = Node::new(&launch(program)?)?;
+            configure(&node, *persistence, None)?;
+            watcher.configure(&mut node)?;
             servers.push(Server {
                 name: Name(index),
                 node,
@@ -78,10 +83,10 @@ impl Deployment {
             Step::Replicate => self.replicate(),
             Step::Write(ref numbers) => self.write(numbers.clone()),
             Step::Settle => eventually(|| self.check_quiet()),
-            Step::Save(server) => self.node(server).ask("SAVE").map(drop),
+            Step::Save(server) => self.node(server).run("SAVE").map(drop),
             Step::SaveSlowly(server, command) => self.save_slowly(server, command),
             Step::Crash(ref servers) => self.crash(servers),
-            Step::LoseFiles(server) => self.node(server).lose_files(),
+            Step::LoseFiles(server) => lose_data(self.node(server)),
             Step::Detect => self.detect(),
             Step::CrashAll => self.crash_all(),
             Step::Recover => self.recover(),
@@ -93,12 +98,9 @@ impl Deployment {
         if server.life == Life::Crashed {
             server.life = Life::Restarted(program);
         }
-        server.node.start(program, false)?;
-        eventually(|| {
-            let info = server.node.ask_info()?;
-            ensure!(info.get("loading") == "0", "{name} is loading");
-            Ok(())
-        })
+        server.node.set_launch(&launch(program)?);
+        server.node.spawn()?;
+        server.node.await_field("loading", "0")
     }
 
     fn replicate(&mut self) -> Result<()> {
@@ -107,7 +109,7 @@ impl Deployment {
                 .attach(&replica.node, self.node(FIRST_PRIMARY))?;
         }
         for server in &mut self.servers {
-            server.first_config = server.node.read_config()?;
+            server.first_config = fs::read_to_string(server.node.dir().join(CONFIG_FILE))?;
         }
         // Otherwise the next write could still become part of a full sync.
         eventually(|| self.check_quiet())
@@ -119,7 +121,7 @@ impl Deployment {
         let command = format!("MSET {}", pairs.join(" "));
         eventually(|| {
             let primary = self.common_primary()?;
-            primary.ask(&command)?;
+            primary.run(&command)?;
             let written = keys(primary)?;
 
             self.check_quiet()?;
@@ -130,19 +132,19 @@ impl Deployment {
 
     fn save_slowly(&self, server: Name, command: &str) -> Result<()> {
         let node = self.node(server);
-        node.ask(&format!(
+        node.run(&format!(
             "CONFIG SET rdb-key-save-delay {SLOW_SAVE_MICROS_PER_KEY}"
         ))?;
-        node.ask(command)?;
+        node.run(command)?;
         // The running save keeps its pace.
-        node.ask("CONFIG SET rdb-key-save-delay 0").map(drop)
+        node.run("CONFIG SET rdb-key-save-delay 0").map(drop)
     }
 
     fn crash(&mut self, names: &[Name]) -> Result<()> {
         for name in names {
             let server = &mut self.servers[name.0];
             server.life = Life::Crashed;
-            server.node.kill_with_children()?;
+            kill_with_children(&mut server.node)?;
         }
         Ok(())
     }
@@ -154,9 +156,10 @@ impl Deployment {
 
         let names: Vec<Name> = self.servers.iter().map(|server| server.name).collect();
         self.crash(&names)?;
-        self.servers
-            .iter()
-            .try_for_each(|server| server.node.replace_config(&server.first_config))
+        for server in &self.servers {
+            fs::write(server.node.dir().join(CONFIG_FILE), &server.first_config)?;
+        }
+        Ok(())
     }
 
     /// Starts the watcher again. It must find back to the servers, whichever primary it remembers.
@@ -177,7 +180,7 @@ impl Deployment {
         // What the watcher remembers from before the crash must not decide.
         eventually(|| {
             for replica in &replicas {
-                let is_cut_off = replica.ask_info()?.get("master_link_status") == "down";
+                let is_cut_off = info(replica)?.text("master_link_status")? == "down";
                 ensure!(is_cut_off, "a replica has not noticed the crash");
             }
             self.watcher.check_view(&replicas)
@@ -222,7 +225,7 @@ impl Deployment {
     fn check_quiet(&self) -> Result<()> {
         self.common_primary()?;
         for Server { name, node, .. } in self.running() {
-            if let Some(work) = node.ask_info()?.unfinished_work() {
+            if let Some(work) = unfinished_work(&info(node)?)? {
                 bail!("{name} has {work}");
             }
         }
@@ -231,7 +234,7 @@ impl Deployment {
 
     fn find_primary(&self) -> Result<Option<&Server>> {
         for server in self.running() {
-            if server.node.ask_info()?.get("role") == "master" {
+            if info(&server.node)?.text("role")? == "master" {
                 return Ok(Some(server));
             }
         }
@@ -242,11 +245,12 @@ impl Deployment {
     fn common_primary(&self) -> Result<&Node> {
         let primary = self.find_primary()?.context("there is no primary")?;
         for replica in self.running().filter(|server| server.name != primary.name) {
-            let info = replica.node.ask_info()?;
+            let info = info(&replica.node)?;
             // See findings/restarted-replica-follows-another-replica.sh.
             let may_be_chained = replica.life == Life::Restarted(Program::Redis);
-            let is_direct = info.get("master_port") == primary.node.port().to_string();
-            let follows = info.get("master_link_status") == "up" && (is_direct || may_be_chained);
+            let is_direct = info.get("master_port") == Some(&primary.node.port().to_string());
+            let follows =
+                info.get("master_link_status") == Some("up") && (is_direct || may_be_chained);
             ensure!(follows, "{} does not follow {}", replica.name, primary.name);
         }
         Ok(&primary.node)
@@ -280,14 +284,35 @@ impl Deployment {
 
     /// The end of each log.
     pub(super) fn logs(&self) -> String {
-        let logs = self.servers.iter().map(|it| it.node.end_of_log(it.name));
-        logs.chain([self.watcher.logs()]).collect()
+        self.servers
+            .iter()
+            .map(|it| format!("\n{}:{}", it.name, logs([&it.node])))
+            .chain([self.watcher.logs()])
+            .collect()
     }
+}
+
+/// Also kills the child that saves. That of Redis would outlive its parent, and keep the connections open.
+fn kill_with_children(node: &mut Node) -> Result<()> {
+    // This keeps it from starting another child.
+    node.pause()?;
+    until("the end of the child processes", || {
+        let children = children(node.server()?.pid())?;
+        for child in &children {
+            send_signal(*child, "KILL")?;
+        }
+        Ok(children.is_empty().then_some(()))
+    })?;
+    node.kill()
+}
+
+fn info(node: &Node) -> Result<Info> {
+    node.client()?.info_of("replication persistence")
 }
 
 fn keys(node: &Node) -> Result<Keys> {
     Ok(node
-        .ask("KEYS *")?
+        .run("KEYS *")?
         .elements()
         .iter()
         .map(Value::text)

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::Value;
+use dovetail_tests::node::logs;
+use dovetail_tests::{Node, Value};
 
 use super::watcher::{DOWN_AFTER_MS, Watcher};
-use crate::node::Node;
+use crate::files::add_config;
+use crate::host::launch;
 use crate::script::Program;
 
 /// Shorter periods save time. A busy machine must not cause TILT, in which a sentinel does nothing for 30 seconds.
@@ -24,31 +26,32 @@ type Fields = BTreeMap<String, String>;
 
 impl Sentinel {
     pub(super) fn new(program: Program) -> Result<Self> {
-        let node = Node::new()?;
+        let node = Node::new(&launch(program)?.flag("sentinel"))?;
         Ok(Self { node, program })
     }
 
     fn known_servers(&self) -> Result<Vec<Fields>> {
-        let primary = self.node.ask("SENTINEL MASTER db")?;
-        let replicas = self.node.ask("SENTINEL REPLICAS db")?;
+        let primary = self.node.run("SENTINEL MASTER db")?;
+        let replicas = self.node.run("SENTINEL REPLICAS db")?;
         let servers = replicas.elements().iter().chain([&primary]);
         Ok(servers.map(fields).collect())
     }
 }
 
 impl Watcher for Sentinel {
-    fn configure(&mut self, _server: &Node) -> Result<()> {
+    fn configure(&self, _server: &mut Node) -> Result<()> {
         Ok(())
     }
 
     fn start(&mut self, primary: &Node) -> Result<()> {
         let port = primary.port();
-        self.node.add_config(&format!(
+        let file = format!(
             "bind 127.0.0.1\n\
              sentinel monitor db 127.0.0.1 {port} 2\n\
              sentinel down-after-milliseconds db {DOWN_AFTER_MS}\n\
              sentinel failover-timeout db {FAILOVER_TIMEOUT_MS}\n"
-        ))?;
+        );
+        add_config(&self.node, &file)?;
         self.restart()
     }
 
@@ -57,28 +60,27 @@ impl Watcher for Sentinel {
     }
 
     fn restart(&mut self) -> Result<()> {
-        self.node.start_sentinel(self.program)?;
-        self.node.ask(SET_TIMERS).map(drop)
+        self.node.restart()?;
+        self.node.run(SET_TIMERS).map(drop)
     }
 
     fn attach(&self, replica: &Node, primary: &Node) -> Result<()> {
-        replica.ask(&format!("REPLICAOF 127.0.0.1 {}", primary.port()))?;
-        replica.ask("CONFIG REWRITE").map(drop)
+        replica.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()))?;
+        replica.run("CONFIG REWRITE").map(drop)
     }
 
     fn check_view(&self, servers: &[&Node]) -> Result<()> {
         let known = self.known_servers()?;
         for server in servers {
-            let (port, info) = (server.port(), server.ask_info()?);
-            let seen = known
-                .iter()
-                .find(|seen| seen["runid"] == info.get("run_id"));
+            let (port, info) = (server.port(), server.client()?.info_of("default")?);
+            let run_id = info.text("run_id")?;
+            let seen = known.iter().find(|seen| seen["runid"] == run_id);
             let seen = seen.with_context(|| format!("the sentinel does not know port {port}"))?;
 
             let is_seen_connected = seen.get("master-link-status").is_some_and(|it| it == "ok");
-            let is_connected = info.get("master_link_status") == "up";
+            let is_connected = info.get("master_link_status") == Some("up");
             ensure!(
-                seen["flags"] == info.get("role") && is_seen_connected == is_connected,
+                seen["flags"] == info.text("role")? && is_seen_connected == is_connected,
                 "the sentinel has an outdated view of port {port}: {seen:?}"
             );
         }
@@ -90,7 +92,7 @@ impl Watcher for Sentinel {
     }
 
     fn arm(&self, _servers: &[&Node]) -> Result<()> {
-        self.node.ask("SENTINEL SET db quorum 1").map(drop)
+        self.node.run("SENTINEL SET db quorum 1").map(drop)
     }
 
     fn has_tried(&self, _servers: &[&Node]) -> Result<bool> {
@@ -98,11 +100,11 @@ impl Watcher for Sentinel {
     }
 
     fn disarm(&self, _servers: &[&Node]) -> Result<()> {
-        self.node.ask("SENTINEL SET db quorum 2").map(drop)
+        self.node.run("SENTINEL SET db quorum 2").map(drop)
     }
 
     fn logs(&self) -> String {
-        self.node.end_of_log("the sentinel")
+        format!("\nthe sentinel:{}", logs([&self.node]))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The part in which Sentinel and Cluster differ: the processes that notice a failed primary, and whom they promote.
 
 use anyhow::Result;
+use dovetail_tests::Node;
 
-use crate::node::Node;
 use crate::script::Program;
 
 /// How long a server must be silent to count as down. On a busy machine, a running one can be silent for a second.
@@ -13,7 +13,7 @@ pub(super) const DOWN_AFTER_MS: u64 = 3000;
 /// `servers` are always those of the script that are running.
 pub(super) trait Watcher {
     /// Adds its directives to the configuration of a server.
-    fn configure(&mut self, server: &Node) -> Result<()>;
+    fn configure(&self, server: &mut Node) -> Result<()>;
 
     /// Starts its processes, and tells them of the primary.
     fn start(&mut self, primary: &Node) -> Result<()>;
