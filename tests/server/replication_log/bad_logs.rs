@@ -3,7 +3,6 @@
 use anyhow::{Result, ensure};
 use dovetail_tests::dataset;
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 
@@ -157,7 +156,11 @@ fn changes_wait_while_the_log_is_full() -> Result<()> {
         primary.client()?.expect(&line, "+OK\r\n")?;
     }
     await_state(&primary, "waiting")?;
-    let problem = field(&mut primary.client()?, "replication_log_problem")?;
+    let problem = primary
+        .client()?
+        .info()?
+        .text("replication_log_problem")?
+        .to_owned();
     ensure!(problem.contains("maximum bytes exceeded"), "{problem}");
     log.client()?
         .command("$JS.API.STREAM.UPDATE.dovetail", &config(10_000_000))?;

@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::await_field;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::free_port;
 use dovetail_tests::replicas::ensure_same_digests;
@@ -150,7 +149,13 @@ fn a_single_broker_is_logged_and_is_no_problem_on_jetstream() -> Result<()> {
     let cluster = Cluster::start(1)?;
     let primary = launch(&cluster)?.start()?;
     await_log(&primary, "The log has a single copy")?;
-    await_field(&mut primary.client()?, "replication_log_problem", "")
+    primary
+        .client()?
+        .await_info("the end of the problem", |info| {
+            Ok(info.text("replication_log_state")? == "publishing"
+                && info.get("replication_log_problem").is_none())
+        })?;
+    Ok(())
 }
 
 #[test]

@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
 use dovetail_tests::mirror::Mirror;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::{TempDir, free_port, tail};
@@ -18,7 +17,7 @@ use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::subject;
-use dovetail_tests::{Client, Launch, SOURCES, Server, until};
+use dovetail_tests::{Client, Launch, Node, SOURCES, Server, until};
 
 use crate::group::restart;
 use crate::kafka::Broker;
@@ -188,14 +187,15 @@ pub(crate) fn launch(log: &Log) -> Result<Launch> {
         .option("cdc-max-record-size", "64kb"))
 }
 
-/// Waits until a field of `INFO cdc` begins with `value`.
+/// Waits until a field of `INFO` begins with `value`.
 pub(crate) fn await_field(server: &Server, name: &str, value: &str) -> Result<()> {
     let mut client = server.client()?;
-    let line = format!("\n{name}:{value}");
-    let reached = until(line.trim(), || {
-        Ok(client.say("INFO cdc")?.text().contains(&line).then_some(()))
+    let reached = client.await_info(&format!("{name}:{value}"), |info| {
+        Ok(info.get(name).is_some_and(|text| text.starts_with(value)))
     });
-    reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
+    reached
+        .map(drop)
+        .with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
 
 pub(crate) fn say_all(client: &mut Client, lines: &[&str]) -> Result<()> {
@@ -366,57 +366,16 @@ def apply(key, value):
     unchecked(key, value)
 ";
 
-fn start_cluster(log: &Log) -> Result<[Server; 3]> {
-    let mut nodes = Vec::new();
-    for (index, slots) in ["0 8000", "8001 16383", ""].into_iter().enumerate() {
-        let bus_port = free_port()?.to_string();
-        let node = launch(log)?
-            .option("cluster-enabled", "yes")
-            .option("cluster-port", &bus_port)
-            .start()?;
-        say_all(
-            &mut node.client()?,
-            &[&format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1)],
-        )?;
-        if !slots.is_empty() {
-            say_all(
-                &mut node.client()?,
-                &[&format!("CLUSTER ADDSLOTSRANGE {slots}")],
-            )?;
-        }
-        for other in &nodes {
-            say_all(
-                &mut Server::client(other)?,
-                &[&format!(
-                    "CLUSTER MEET 127.0.0.1 {} {bus_port}",
-                    node.port()
-                )],
-            )?;
-        }
-        nodes.push(node);
-    }
-
-    for node in &nodes {
-        let mut client = node.client()?;
-        until("a cluster", || {
-            let is_ok = client
-                .say("CLUSTER INFO")?
-                .text()
-                .contains("cluster_state:ok");
-            let known = client.say("CLUSTER NODES")?.text();
-            Ok((is_ok && known.lines().count() == 3 && !known.contains("handshake")).then_some(()))
-        })?;
-    }
-    say_all(
-        &mut nodes[2].client()?,
-        &[&format!("CLUSTER REPLICATE {}", id_of(&nodes[1])?)],
-    )?;
-    await_replication(&nodes[2])?;
-    nodes.try_into().ok().context("there are three nodes")
-}
-
-fn id_of(node: &Server) -> Result<String> {
-    Ok(node.client()?.say("CLUSTER MYID")?.text())
+/// Two primaries, and a replica of the second.
+fn start_cluster(log: &Log) -> Result<[Node; 3]> {
+    let nodes = Node::several(&launch(log)?, 3)?;
+    let cluster = dovetail_tests::Cluster::of(nodes, &[0..=8000, 8001..=16383])?;
+    cluster.replicate(2, 1)?;
+    cluster
+        .nodes
+        .try_into()
+        .ok()
+        .context("there are three nodes")
 }
 
 /// Waits until `node` is a primary that serves `key`.
@@ -428,35 +387,40 @@ fn await_owner(node: &Server, key: &str) -> Result<()> {
 }
 
 fn sqlite_follows_a_cluster_through_resharding(log: Log) -> Result<()> {
-    let [left, right, replica] = start_cluster(&log)?;
-    await_field(&left, "cdc_state", "streaming")?;
+    let [left_node, mut right_node, replica_node] = start_cluster(&log)?;
+    let (left, right, replica) = (
+        left_node.server()?,
+        right_node.server()?,
+        replica_node.server()?,
+    );
+    await_field(left, "cdc_state", "streaming")?;
     let mut consumer = Consumer::start(&log, ONLY_GROWTH)?;
     let write_all =
         |round, nodes: [&Server; 2]| nodes.into_iter().try_for_each(|node| write(node, round));
-    write_all(0, [&left, &right])?;
-    consumer.await_equal(&[&left, &right])?;
+    write_all(0, [left, right])?;
+    consumer.await_equal(&[left, right])?;
 
     // The keys `b` and `a` are in the slots 3300 and 15495.
-    write_all(1, [&left, &right])?;
+    write_all(1, [left, right])?;
     say_all(
         &mut left.client()?,
         &[&format!(
             "CLUSTER MIGRATESLOTS SLOTSRANGE 1 8000 NODE {}",
-            id_of(&right)?
+            right_node.id()?
         )],
     )?;
-    await_owner(&right, "b")?;
-    write(&right, 2)?;
-    consumer.await_equal(&[&left, &right])?;
+    await_owner(right, "b")?;
+    write(right, 2)?;
+    consumer.await_equal(&[left, right])?;
 
-    let (source, target) = (id_of(&right)?, id_of(&left)?);
+    let (source, target) = (right_node.id()?, left_node.id()?);
     say_all(
         &mut left.client()?,
         &[&format!("CLUSTER SETSLOT 15495 IMPORTING {source}")],
     )?;
     let migrate = format!("MIGRATE 127.0.0.1 {} counter:{{a}} 0 60000", left.port());
     say_all(&mut right.client()?, &["INCR counter:{a}"])?;
-    consumer.await_equal(&[&left, &right])?;
+    consumer.await_equal(&[left, right])?;
     say_all(
         &mut right.client()?,
         &[
@@ -465,21 +429,21 @@ fn sqlite_follows_a_cluster_through_resharding(log: Log) -> Result<()> {
             &migrate,
         ],
     )?;
-    for node in [&left, &right] {
+    for node in [left, right] {
         say_all(
             &mut node.client()?,
             &[&format!("CLUSTER SETSLOT 15495 NODE {target}")],
         )?;
     }
-    consumer.await_equal(&[&left, &right])?;
+    consumer.await_equal(&[left, right])?;
 
-    write(&right, 3)?;
-    await_same_offset(&[&right, &replica])?;
-    drop(right);
+    write(right, 3)?;
+    await_same_offset(&[right, replica])?;
+    right_node.kill()?;
     say_all(&mut replica.client()?, &["CLUSTER FAILOVER TAKEOVER"])?;
-    await_owner(&replica, "b")?;
-    write(&replica, 4)?;
-    consumer.await_equal(&[&left, &replica])
+    await_owner(replica, "b")?;
+    write(replica, 4)?;
+    consumer.await_equal(&[left, replica])
 }
 
 fn sqlite_catches_up_after_an_outage_of_the_broker(mut log: Log) -> Result<()> {
@@ -496,14 +460,14 @@ fn sqlite_catches_up_after_an_outage_of_the_broker(mut log: Log) -> Result<()> {
         &[&format!("MSET{pairs}"), "DEL hash counter:3"],
     )?;
     let mut client = server.client()?;
-    until("a problem in INFO", || {
-        Ok((!field(&mut client, "cdc_problem")?.is_empty()).then_some(()))
+    let info = client.await_info("a problem", |info| {
+        Ok(!info.text("cdc_problem")?.is_empty())
     })?;
-    ensure!(field(&mut client, "cdc_dropped_changes")? != "0");
+    ensure!(info.number("cdc_dropped_changes")? > 0);
 
     log.restart()?;
     await_field(&server, "cdc_caught_up", "1")?;
-    ensure!(field(&mut client, "cdc_problem")?.is_empty());
+    ensure!(client.info()?.text("cdc_problem")?.is_empty());
     Consumer::start(&log, "")?.await_equal(&[&server])
 }
 
@@ -525,7 +489,7 @@ fn an_emptied_topic_is_filled_again(log: Log) -> Result<()> {
     let mut client = server.client()?;
     say_all(&mut client, &["MSET a 1 b 2"])?;
     await_field(&server, "cdc_caught_up", "1")?;
-    let snapshots = field(&mut client, "cdc_snapshots")?;
+    let snapshots = client.info()?.number("cdc_snapshots")?;
 
     match &log {
         Log::Kafka(_) => administer(&log, "admin.delete_topics([topic])[topic].result()")?,
@@ -535,7 +499,7 @@ fn an_emptied_topic_is_filled_again(log: Log) -> Result<()> {
         }
     }
     until("another snapshot", || {
-        Ok((field(&mut client, "cdc_snapshots")? != snapshots).then_some(()))
+        Ok((client.info()?.number("cdc_snapshots")? != snapshots).then_some(()))
     })?;
     await_field(&server, "cdc_caught_up", "1")?;
     Consumer::start(&log, "")?.await_equal(&[&server])
@@ -561,7 +525,7 @@ fn ensure_burst_is_captured(log: &Log, keys: usize, value_bytes: usize) -> Resul
         .start()?;
     await_field(&server, "cdc_caught_up", "1")?;
     let mut client = server.client()?;
-    let snapshots = field(&mut client, "cdc_snapshots")?;
+    let snapshots = client.info()?.number("cdc_snapshots")?;
 
     let begun = Instant::now();
     let value = "x".repeat(value_bytes);
@@ -573,18 +537,18 @@ fn ensure_burst_is_captured(log: &Log, keys: usize, value_bytes: usize) -> Resul
 
     patiently(|| {
         until("a record for each key", || {
-            let is_stored = field(&mut client, "cdc_records")?.parse::<usize>()? >= keys;
-            let has_failed = field(&mut client, "cdc_snapshots")? != snapshots;
+            let is_stored = client.info()?.parse::<usize>("cdc_records")? >= keys;
+            let has_failed = client.info()?.number("cdc_snapshots")? != snapshots;
             Ok((is_stored || has_failed).then_some(()))
         })
     })?;
-    let bytes = field(&mut client, "cdc_bytes")?;
+    let bytes = client.info()?.number("cdc_bytes")?;
     writeln!(
         io::stderr(),
         "{bytes} bytes of records in {:?}",
         begun.elapsed()
     )?;
-    let has_failed = field(&mut client, "cdc_snapshots")? != snapshots;
+    let has_failed = client.info()?.number("cdc_snapshots")? != snapshots;
     ensure!(!has_failed, "{}", tail(&server.log()));
     Ok(())
 }
@@ -716,6 +680,6 @@ fn an_aborted_record_does_not_count_as_published_on_kafka() -> Result<()> {
     let mut client = server.client()?;
     say_all(&mut client, &["CONFIG RESETSTAT", "SELECT 1", "FLUSHDB"])?;
     await_field(&server, "cdc_caught_up", "1")?;
-    ensure!(field(&mut client, "cdc_records")? == "1");
+    ensure!(client.info()?.text("cdc_records")? == "1");
     Consumer::start(&log, "")?.await_equal(&[&server])
 }

@@ -3,7 +3,6 @@
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::dataset;
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::await_field;
 use dovetail_tests::load::Load;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
@@ -62,9 +61,9 @@ fn changes_wait_while_the_log_is_gone(mut log: Log) -> Result<()> {
     let copy = follower(&log)?.start()?;
     await_same_offset(&[&primary, &copy])?;
     // Neither the follower nor the primary has seen a need for a second snapshot.
-    await_field(&mut primary.client()?, "sync_full", "1")?;
+    primary.client()?.await_field("sync_full", "1")?;
     log.signal("KILL")?;
-    await_field(&mut copy.client()?, "master_link_status", "down")?;
+    copy.client()?.await_field("master_link_status", "down")?;
     await_state(&primary, "waiting")?;
     let load = Load::on(&primary);
     primary.client()?.expect("SET while:gone 1", "+OK\r\n")?;
@@ -81,18 +80,12 @@ fn a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_r
     let copy = follower(&log)?.start()?;
     dataset::fill(&mut primary.client()?)?;
     await_same_offset(&[&primary, &copy])?;
-    let port = primary.port();
-    let other_port = copy.port();
-    let mut primary = launch(&log)?
-        .option("appendonly", "yes")
-        .spawn_in(primary.into_dir(), port)?;
-    primary.wait_ready()?;
+    let primary = restart(&launch(&log)?.option("appendonly", "yes"), primary)?;
     await_stored(&primary)?;
     primary.client()?.expect("SET after:restart 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])?;
     copy.client()?.expect("SAVE", "+OK\r\n")?;
-    let mut copy = follower(&log)?.spawn_in(copy.into_dir(), other_port)?;
-    copy.wait_ready()?;
+    let copy = restart(&follower(&log)?, copy)?;
     primary.client()?.expect("SET after:both 1", "+OK\r\n")?;
     ensure_same_digests(&[&primary, &copy])
 }

@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
@@ -41,18 +40,17 @@ pub(crate) fn ensure_no_gap(follower: &Server) -> Result<()> {
 
 /// Waits until a follower has executed a `PUBLISH` from the log.
 pub(crate) fn await_published(follower: &Server) -> Result<()> {
-    let mut client = follower.client()?;
-    until("the published message", || {
-        Ok((!field(&mut client, "cmdstat_publish")?.is_empty()).then_some(()))
-    })
+    follower
+        .client()?
+        .await_info("the published message", |info| {
+            Ok(info.calls("publish")? > 0)
+        })?;
+    Ok(())
 }
 
 /// Waits until a server reports this state of the log.
 pub(crate) fn await_state(server: &Server, state: &str) -> Result<()> {
-    let mut client = server.client()?;
-    let reached = until(&format!("the state {state}"), || {
-        Ok((field(&mut client, "replication_log_state")? == state).then_some(()))
-    });
+    let reached = server.client()?.await_field("replication_log_state", state);
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
 
@@ -60,21 +58,19 @@ pub(crate) fn await_state(server: &Server, state: &str) -> Result<()> {
 pub(crate) fn await_stored(primary: &Server) -> Result<u64> {
     await_state(primary, "publishing")?;
     let mut client = primary.client()?;
-    until("all changes in the log", || {
-        let is_stored = field(&mut client, "replication_log_behind_bytes")? == "0";
-        Ok(is_stored.then_some(()))
-    })?;
-    Ok(field(&mut client, "replication_log_sequence")?.parse()?)
+    client.await_field("replication_log_behind_bytes", "0")?;
+    client.info()?.number("replication_log_sequence")
 }
 
 /// Waits until the problem that a server reports begins with `text`.
 pub(crate) fn await_problem(server: &Server, text: &str) -> Result<()> {
     let mut client = server.client()?;
     let reached = patiently(|| {
-        until(&format!("the problem `{text}`"), || {
-            let problem = field(&mut client, "replication_log_problem")?;
-            Ok(problem.starts_with(text).then_some(()))
-        })
+        client.await_info(&format!("the problem `{text}`"), |info| {
+            let problem = info.get("replication_log_problem");
+            Ok(problem.is_some_and(|problem| problem.starts_with(text)))
+        })?;
+        Ok(())
     });
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }

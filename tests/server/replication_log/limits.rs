@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::{await_field, field, start_in_dir};
+use dovetail_tests::durable::start_in_dir;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::free_port;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
@@ -145,7 +145,7 @@ fn a_large_value_takes_a_small_multiple_of_its_size(log: Log) -> Result<()> {
     // The dataset's own copy does not count.
     for (server, before) in [&primary, &copy].into_iter().zip(before) {
         let taken = (peak_memory(server)? - before).saturating_sub(VALUE_BYTES);
-        let role = field(&mut server.client()?, "role")?;
+        let role = server.client()?.info()?.text("role")?.to_owned();
         ensure!(taken <= 5 * VALUE_BYTES, "{role}: {} MiB", taken / MIB);
     }
     Ok(())
@@ -206,7 +206,7 @@ fn a_slow_network_carries_a_snapshot_in_one_attempt(remote: Remote) -> Result<()
     patiently(|| await_stored(&primary))?;
 
     ensure_no_gap(&start_follower(&remote)?)?;
-    await_field(&mut primary.client()?, "sync_full", "1")
+    primary.client()?.await_field("sync_full", "1")
 }
 
 fn a_follower_that_is_far_behind_catches_up_over_a_slow_network(remote: Remote) -> Result<()> {

@@ -5,21 +5,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dovetail_aof::{AofItem, Reader};
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::process::free_port;
-use dovetail_tests::replicas::await_cluster;
-use dovetail_tests::{Server, until};
+use dovetail_tests::{Node, Server, until};
 
 use crate::group::{await_stored, launch};
 
-/// Starts a node with these `slots`. Returns it with the port of its bus.
-fn node(log: &Cluster, slots: &str) -> Result<(Server, u16)> {
-    let bus = free_port()?;
-    let launch = launch(log)?.option("cluster-enabled", "yes");
-    let node = launch.option("cluster-port", &bus.to_string()).start()?;
-    await_stored(&node)?;
-    let request = format!("CLUSTER ADDSLOTSRANGE {slots}");
-    node.client()?.expect(&request, "+OK\r\n")?;
-    Ok((node, bus))
+/// Starts a node that writes to `log`.
+fn node(log: &Cluster) -> Result<Node> {
+    let mut node = Node::new(&launch(log)?)?;
+    node.enable_cluster()?;
+    node.restart()?;
+    await_stored(node.server()?)?;
+    Ok(node)
 }
 
 /// Reads the payloads of all messages that `primary` has written to `log`.
@@ -63,23 +59,18 @@ fn changes(log: &Cluster, primary: &Server) -> Result<Vec<String>> {
 #[test]
 fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     let logs = [Cluster::start(1)?, Cluster::start(1)?];
-    let (source, _) = node(&logs[0], "0 8000")?;
-    let (target, bus) = node(&logs[1], "8001 16383")?;
+    let nodes = vec![node(&logs[0])?, node(&logs[1])?];
+    let cluster = dovetail_tests::Cluster::of(nodes, &[0..=8000, 8001..=16383])?;
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let (mut from, mut to) = (source.client()?, target.client()?);
-    let port = target.port();
-    from.expect(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"), "+OK\r\n")?;
-    await_cluster(&mut from)?;
-    await_cluster(&mut to)?;
-    let source_id = from.say("CLUSTER MYID")?.text();
-    let target_id = to.say("CLUSTER MYID")?.text();
+    let (source_id, target_id, port) = (source.id()?, target.id()?, target.port());
 
     // `b` is in slot 3300, which migrates atomically.
     from.expect("RPUSH b 1", ":1\r\n")?;
     let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target_id}");
     from.expect(&request, "+OK\r\n")?;
     until("the deletion of the key", || {
-        let has_keys = from.say("INFO keyspace")?.text().contains("keys=");
-        Ok((!has_keys).then_some(()))
+        Ok((from.run("DBSIZE")?.integer() == Some(0)).then_some(()))
     })?;
     to.expect("RPUSH b 2", ":2\r\n")?;
 
@@ -96,7 +87,7 @@ fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     from.expect(&format!("MIGRATE 127.0.0.1 {port} c 0 60000"), "+OK\r\n")?;
     from.expect("SET f 1", "+OK\r\n")?;
 
-    let found = changes(&logs[0], &source)?;
+    let found = changes(&logs[0], source.server()?)?;
     let expected = [
         "RPUSH b 1",
         "migration: DEL b",
@@ -106,7 +97,7 @@ fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     ];
     ensure!(found == expected, "{found:?}");
 
-    let found = changes(&logs[1], &target)?;
+    let found = changes(&logs[1], target.server()?)?;
     let first_write = found
         .iter()
         .find(|change| !change.starts_with("migration: "));

@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::{aof_folder, field};
+use dovetail_tests::durable::aof_folder;
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::{Client, Server, until};
+use dovetail_tests::{Server, until};
 
 use crate::group::{
     Network, await_log, await_problem, await_published, await_state, await_stored, ensure_no_gap,
@@ -72,9 +72,7 @@ fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
     shard.set_cut_off(shard.leader, true);
     let mut writer = shard.primary().client()?;
     writer.send(&["INCR", "unconfirmed"])?;
-    until("the write", || {
-        Ok((!field(&mut client, "cmdstat_incr")?.is_empty()).then_some(()))
-    })?;
+    client.await_info("the write", |info| Ok(info.calls("incr")? > 0))?;
 
     // Each snapshot has one subject for its chunks, and then one for its description.
     let subjects = || {
@@ -90,14 +88,9 @@ fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
     })?;
 
     // The publisher looks at its snapshot every second, and acknowledges then too.
-    let acknowledgements = |client: &mut Client| {
-        let stats = field(client, "cmdstat_replconf")?;
-        let calls = stats.split(['=', ',']).nth(1).unwrap_or_default();
-        anyhow::Ok(calls.parse::<u64>()?)
-    };
-    let before = acknowledgements(&mut client)?;
-    until("two acknowledgements", || {
-        Ok((acknowledgements(&mut client)? >= before + 2).then_some(()))
+    let before = client.info()?.calls("replconf")?;
+    client.await_info("two acknowledgements", |info| {
+        Ok(info.calls("replconf")? >= before + 2)
     })?;
 
     shard.elect(1, 2)?;

@@ -9,7 +9,7 @@ use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 use dovetail_tests::setup::is_long;
-use dovetail_tests::{Launch, Server, load::Load};
+use dovetail_tests::{Launch, Node, Server, load::Load};
 
 use crate::group::{Network, await_state, follower, launch};
 use crate::journal::{Journal, ensure_complete};
@@ -57,7 +57,7 @@ impl Failure {
 
 /// A server, and its network to the log.
 struct Member {
-    server: Server,
+    node: Node,
     network: Network,
 }
 
@@ -94,52 +94,44 @@ impl Group {
         let mut members = Vec::new();
         for index in 0..=FOLLOWERS {
             let network = Network::to(&log)?;
-            let server = launch_of(index, &log, &network)?.start()?;
-            members.push(Member { server, network });
+            let node = Node::start(&launch_of(index, &log, &network)?)?;
+            members.push(Member { node, network });
         }
         let group = Self { log, members };
-        await_same_offset(&group.all())?;
+        await_same_offset(&group.all()?)?;
         Ok(group)
     }
 
-    fn all(&self) -> Vec<&Server> {
-        self.members.iter().map(|member| &member.server).collect()
+    fn all(&self) -> Result<Vec<&Server>> {
+        self.members
+            .iter()
+            .map(|member| member.node.server())
+            .collect()
     }
 
-    fn primary(&self) -> &Server {
-        &self.members[0].server
-    }
-
-    /// Kills the server `index` and starts it again with its files.
-    fn restart(&mut self, index: usize) -> Result<()> {
-        let Member { server, network } = self.members.remove(index);
-        let launch = launch_of(index, &self.log, &network)?;
-        let port = server.port();
-        let mut server = launch.spawn_in(server.into_dir(), port)?;
-        server.wait_ready()?;
-        self.members.insert(index, Member { server, network });
-        Ok(())
+    fn primary(&self) -> Result<&Server> {
+        self.members[0].node.server()
     }
 
     /// Lets something fail while clients write, and mends it. Returns the confirmed entries of the journal.
     fn fail(&mut self, failure: Failure) -> Result<Vec<u64>> {
-        let clients = Clients::begin(self.primary())?;
+        let clients = Clients::begin(self.primary()?)?;
         match failure {
             Failure::LogLeaderKilled => {
                 let killed = self.log.kill_leader("dovetail")?;
-                patiently(|| await_state(self.primary(), "publishing"))?;
+                patiently(|| await_state(self.primary()?, "publishing"))?;
                 self.log.restart(killed)?;
                 clients.stop()
             }
             Failure::FollowerKilled(follower) => {
-                self.restart(1 + follower)?;
+                self.members[1 + follower].node.restart()?;
                 clients.stop()
             }
             Failure::LogServerSilent(index) => {
                 self.log.signal(index, "STOP")?;
                 let confirmed = clients.stop()?;
                 // All changes pass through the other two servers.
-                let passed = patiently(|| ensure_same_digests(&self.all()));
+                let passed = patiently(|| ensure_same_digests(&self.all()?));
                 self.log.signal(index, "CONT")?;
                 passed.map(|()| confirmed)
             }
@@ -147,7 +139,7 @@ impl Group {
                 let network = &self.members[1 + follower].network;
                 network.set_silent(true);
                 let confirmed = clients.stop()?;
-                let mut others = self.all();
+                let mut others = self.all()?;
                 others.remove(1 + follower);
                 let passed = patiently(|| ensure_same_digests(&others));
                 network.set_silent(false);
@@ -156,13 +148,13 @@ impl Group {
             Failure::PrimaryKilled => {
                 // The other clients need each reply.
                 clients.load.stop()?;
-                self.restart(0)?;
+                self.members[0].node.restart()?;
                 Ok(clients.journal.stop_after_crash())
             }
             Failure::PrimaryCutOff => {
                 let network = &self.members[0].network;
                 network.set_silent(true);
-                let noticed = await_state(self.primary(), "waiting");
+                let noticed = await_state(self.primary()?, "waiting");
                 network.set_silent(false);
                 noticed?;
                 clients.stop()
@@ -208,8 +200,8 @@ fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
         let failure = Failure::draw(&mut rng, round);
         let context = || format!("seed {seed}, failure {round}: {failure:?}");
         let confirmed = group.fail(failure).with_context(context)?;
-        patiently(|| ensure_same_digests(&group.all())).with_context(context)?;
-        for server in group.all() {
+        patiently(|| ensure_same_digests(&group.all()?)).with_context(context)?;
+        for server in group.all()? {
             ensure_complete(server, &confirmed).with_context(context)?;
         }
         round += 1;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::{await_field, start_in_dir};
+use dovetail_tests::durable::start_in_dir;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::tail;
 use dovetail_tests::programs::run;
@@ -339,7 +339,7 @@ fn topics_get_three_copies_while_a_broker_is_away_and_survive_a_failure_on_own_k
         ensure_complete(&copy, &confirmed)?;
 
         capturing.client()?.say("INCR failures")?;
-        patiently(|| await_field(&mut capturing.client()?, "cdc_caught_up", "1"))?;
+        patiently(|| capturing.client()?.await_field("cdc_caught_up", "1"))?;
         broker.restart()?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use dovetail_tests::Launch;
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::{aof_folder, await_field, stop};
+use dovetail_tests::durable::{aof_folder, stop};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests, quick_replication};
@@ -55,7 +55,7 @@ fn changes_that_only_the_aof_has_reach_the_log_after_crashes() -> Result<()> {
     copy.client()?.expect("GET a", "$1\r\n1\r\n")?;
     await_published(&copy)?;
     ensure_no_gap(&copy)?;
-    await_field(&mut primary.client()?, "sync_full", "0")
+    primary.client()?.await_field("sync_full", "0")
 }
 
 #[test]

@@ -8,7 +8,6 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::certificates::{Certificates, Validity};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::field;
 use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::replicas::ensure_same_digests;
 use dovetail_tests::setup::subject;
@@ -88,12 +87,12 @@ fn ensure_captured(primary: &Server) -> Result<()> {
     let mut client = primary.client()?;
     await_field(primary, "cdc_caught_up", "1")?;
     let keys = client.say("DBSIZE")?.integer().context("no number")?;
-    let records: i64 = field(&mut client, "cdc_records")?.parse()?;
+    let records: i64 = client.info()?.parse("cdc_records")?;
     ensure!(keys > 0 && records >= keys);
 
     // Only a snapshot that finds the keys in the topic can delete them. Each gets a deletion and a tombstone.
     client.expect("FLUSHALL", "+OK\r\n")?;
-    await_field(primary, "cdc_records", &format!("{}\r", records + 2 * keys))
+    client.await_field("cdc_records", &(records + 2 * keys).to_string())
 }
 
 /// Starts primaries for each address, and checks that they report the cause next to the address.
@@ -125,15 +124,15 @@ fn await_cause(server: &mut Server, problem: &str, cause: &str) -> Result<()> {
     server.wait_log(cause)?;
 
     let mut client = server.client()?;
-    let named = until(&format!("the cause `{cause}` in {problem}"), || {
-        Ok(field(&mut client, problem)?.contains(cause).then_some(()))
+    let named = client.await_info(&format!("the cause `{cause}` in {problem}"), |info| {
+        Ok(info.get(problem).is_some_and(|text| text.contains(cause)))
     });
     named.with_context(|| tail(&server.log()))?;
     ensure_no_password(server)
 }
 
 fn ensure_no_password(server: &Server) -> Result<()> {
-    let info = server.client()?.say("INFO everything")?;
+    let info = server.client()?.info()?;
     for text in [info.to_string(), server.log()] {
         ensure!(!text.contains(SECRET), "a password is in: {text}");
     }

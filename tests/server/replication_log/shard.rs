@@ -1,30 +1,25 @@
 //! Three servers under `replication-mode quorum`, whose primary the test nominates.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::{aof_folder, await_field};
+use dovetail_tests::durable::aof_folder;
 use dovetail_tests::process::tail;
 use dovetail_tests::proxy::Proxy;
-use dovetail_tests::replicas::{await_replication, replicate_from};
-use dovetail_tests::{Launch, Server, until};
+use dovetail_tests::{Launch, Node, Server, eventually, until};
 
-use crate::group::{restart, set_silent};
+use crate::group::set_silent;
 use crate::kafka::run;
 use crate::log::copy_folder;
 
 pub(crate) const COPIES: usize = 3;
 
-struct Member {
-    launch: Launch,
-    server: Server,
-    /// The replicas reach this server through it. Clients and the log do not.
-    door: Proxy,
-}
-
 pub(crate) struct Shard {
-    members: Vec<Member>,
+    nodes: Vec<Node>,
+    /// The replicas reach each server through its door. Clients and the log do not.
+    doors: Vec<Proxy>,
     /// The index of the server that was nominated last.
     pub(crate) leader: usize,
 }
@@ -33,7 +28,8 @@ impl Shard {
     /// Starts a server with each of `launches`. The first one is the primary.
     pub(crate) fn start(launches: [Launch; COPIES]) -> Result<Self> {
         let mut shard = Self {
-            members: Vec::new(),
+            nodes: Vec::new(),
+            doors: Vec::new(),
             leader: 0,
         };
         for (index, launch) in launches.into_iter().enumerate() {
@@ -42,13 +38,12 @@ impl Shard {
                 .option("repl-ack-timeout-ms", "60000")
                 .option("appendonly", "yes")
                 .option("appendfsync", "always");
-            let server = shard.in_role(index, &launch).start()?;
-            let door = Proxy::to(server.port())?;
-            shard.members.push(Member {
-                launch,
-                server,
-                door,
-            });
+            let mut node = Node::new(&launch)?;
+            let door = Proxy::to(node.port())?;
+            node.set_public_address((Ipv4Addr::LOCALHOST, door.port()).into());
+            shard.nodes.push(node);
+            shard.doors.push(door);
+            shard.restart(index)?;
         }
 
         shard.await_votes()?;
@@ -56,18 +51,10 @@ impl Shard {
         Ok(shard)
     }
 
-    fn in_role(&self, index: usize, launch: &Launch) -> Launch {
-        if index == self.leader {
-            return launch.clone();
-        }
-        let port = self.members[self.leader].door.port();
-        launch
-            .clone()
-            .option("replicaof", &format!("127.0.0.1 {port}"))
-    }
-
     pub(crate) fn server(&self, index: usize) -> &Server {
-        &self.members[index].server
+        self.nodes[index]
+            .server()
+            .expect("the shard takes no node down")
     }
 
     pub(crate) fn primary(&self) -> &Server {
@@ -81,7 +68,7 @@ impl Shard {
 
     /// Whether the server `index` and its replicas get nothing from each other.
     pub(crate) fn set_cut_off(&self, index: usize, is_cut_off: bool) {
-        set_silent(&self.members[index].door, is_cut_off);
+        set_silent(&self.doors[index], is_cut_off);
     }
 
     /// Makes `index` the primary, and `voter` its replica. Returns when they have acknowledged a write.
@@ -95,23 +82,26 @@ impl Shard {
 
     /// Points the server `index` at the primary.
     pub(crate) fn join(&self, index: usize) -> Result<()> {
-        replicate_from(self.server(index), self.members[self.leader].door.port())
+        self.nodes[index].follow(self.nodes[self.leader].public_address())
     }
 
     /// Gives all servers this directive for their next start.
     pub(crate) fn add_option(&mut self, name: &str, value: &str) {
-        for member in &mut self.members {
-            member.launch = member.launch.clone().option(name, value);
+        for node in &mut self.nodes {
+            node.set_option(name, value);
         }
     }
 
     /// Kills the server `index`, unless it has ended, and starts it with its files and in its present role.
     pub(crate) fn restart(&mut self, index: usize) -> Result<()> {
-        let launch = self.in_role(index, &self.members[index].launch);
-        let mut member = self.members.remove(index);
-        member.server = restart(&launch, member.server)?;
-        self.members.insert(index, member);
-        Ok(())
+        let primary = format!("127.0.0.1 {}", self.doors[self.leader].port());
+        let node = &mut self.nodes[index];
+        let mut launch = node.launch().clone().without("replicaof");
+        if index != self.leader {
+            launch = launch.option("replicaof", &primary);
+        }
+        node.set_launch(&launch);
+        node.restart()
     }
 
     /// Ends all servers with `signal`, and starts them again with `leader` as the primary.
@@ -124,9 +114,9 @@ impl Shard {
     fn end_all(&mut self, signal: &str) -> Result<()> {
         let [first, second] = self.replicas();
         for index in [self.leader, first, second] {
-            let server = &mut self.members[index].server;
+            let server = self.nodes[index].server_mut()?;
             server.signal(signal)?;
-            until("the end of a server", || server.poll_exit())?;
+            server.wait_exit()?;
         }
         Ok(())
     }
@@ -134,11 +124,11 @@ impl Shard {
     /// Gives each server the AOF in `backup`, after it has lost the files that match the shell patterns in `removed`.
     pub(crate) fn restore(&mut self, backup: &Path, removed: &str) -> Result<()> {
         self.end_all("KILL")?;
-        for member in &self.members {
+        for node in &self.nodes {
             let mut remove = Command::new("sh");
             remove.args(["-c", &format!("rm -r {removed}")]);
-            run(remove.current_dir(member.server.dir()))?;
-            copy_folder(backup, &aof_folder(member.server.dir()))?;
+            run(remove.current_dir(node.dir()))?;
+            copy_folder(backup, &aof_folder(node.dir()))?;
         }
 
         (0..COPIES).try_for_each(|index| self.restart(index))
@@ -146,23 +136,18 @@ impl Shard {
 
     /// Repeats a `SET` until the primary acknowledges it.
     pub(crate) fn write(&self, request: &str) -> Result<()> {
-        let written = until(request, || {
-            let reply = self.primary().client()?.say(request)?;
-            Ok((!reply.is_error()).then_some(()))
-        });
-        written.with_context(|| tail(&self.primary().log()))
+        let primary = &self.nodes[self.leader];
+        eventually([primary], || primary.run(request).map(drop))
     }
 
     /// Waits until each server has a vote, and would keep it in a restart.
     pub(crate) fn await_votes(&self) -> Result<()> {
         for index in self.replicas() {
-            await_replication(self.server(index))?;
+            self.nodes[index].await_field("master_link_status", "up")?;
         }
-        for member in &self.members {
-            for name in ["quorum_has_vote", "quorum_durable"] {
-                let reached = await_field(&mut member.server.client()?, name, "1");
-                reached.with_context(|| tail(&member.server.log()))?;
-            }
+        for node in &self.nodes {
+            node.await_field("quorum_has_vote", "1")?;
+            node.await_field("quorum_durable", "1")?;
         }
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::durable::{await_field, field};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 use dovetail_tests::{Launch, Server, until};
@@ -59,7 +58,11 @@ fn the_second_primary_is_refused_until_an_operator_chooses_its_data(log: Log) ->
     let second = restart(&launch(&log)?, alone)?;
     await_state(&second, "refused")?;
     ensure_serves_no_data(&second)?;
-    let problem = field(&mut second.client()?, "replication_log_problem")?;
+    let problem = second
+        .client()?
+        .info()?
+        .text("replication_log_problem")?
+        .to_owned();
     ensure!(
         problem.starts_with("Another primary writes to this log"),
         "{problem}"
@@ -308,7 +311,7 @@ fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
         let mut client = primary.client()?;
         ensure!(!client.say(last_request)?.is_error(), "{last_request}");
         for name in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
-            await_field(&mut client, name, "0")?;
+            client.await_field(name, "0")?;
         }
 
         // The log ends with a heartbeat, which is no record of the AOF.
