@@ -1,7 +1,7 @@
 //! Follows `backup.md` as root, on machines with the Debian package.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, contents, field};
+use dovetail_tests::durable::{await_no_child, contents};
 use dovetail_tests::until;
 
 use crate::data::{DOCUMENTS, ensure_data, populate, rewrite, tokens, write_documents};
@@ -204,11 +204,11 @@ pub(crate) fn through_s3(site: &Site) -> Result<()> {
 /// Makes the server rewrite its AOF by itself, as it does between two backups in ordinary use.
 fn await_automatic_rewrite(machine: &Machine) -> Result<()> {
     let mut client = machine.client()?;
-    let before = field(&mut client, "aof_rewrites")?;
+    let before = client.info()?.number("aof_rewrites")?;
     let eager = "CONFIG SET auto-aof-rewrite-percentage 1 auto-aof-rewrite-min-size 1";
     client.expect(eager, "+OK\r\n")?;
     until("a rewrite begins", || {
-        Ok((field(&mut client, "aof_rewrites")? != before).then_some(()))
+        Ok((client.info()?.number("aof_rewrites")? != before).then_some(()))
     })?;
     client.expect("CONFIG SET auto-aof-rewrite-percentage 0", "+OK\r\n")?;
     await_no_child(&mut client)
@@ -314,7 +314,8 @@ pub(crate) fn damaged_value(site: &Site) -> Result<()> {
     let mut expected = populate(db1)?;
     expected.remove(&(0, "user:7".into()));
     rewrite(db1)?;
-    await_field(&mut db1.client()?, "tiered_pending_stash_bytes", "0")?;
+    db1.client()?
+        .await_field("tiered_pending_stash_bytes", "0")?;
 
     // Compression keeps most of the random tokens as they are. This changes one byte in each.
     db1.append("tokens", &tokens(7).join("\n"))?;

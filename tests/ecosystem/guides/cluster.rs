@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::Client;
-use dovetail_tests::durable::{Contents, await_field, ensure_same, field};
+use dovetail_tests::durable::{Contents, ensure_same};
 
 use crate::data::{DOCUMENTS, WRITTEN, Writer, dataset, documents};
 use crate::history::{EXAMPLE_TIME, await_history, quiet_second};
@@ -22,7 +22,7 @@ fn primaries(machine: &Machine) -> Result<Vec<Client>> {
     let mut found = Vec::new();
     for port in PORTS {
         let mut client = connect(machine, port)?;
-        if field(&mut client, "role")? == "master" {
+        if client.info()?.text("role")? == "master" {
             found.push(client);
         }
     }
@@ -56,7 +56,7 @@ fn fill(db1: &Machine) -> Result<Contents> {
     let expected = all_keys(db1)?;
     ensure!(expected.len() == writes.len());
     for port in PORTS.skip(3) {
-        await_field(&mut connect(db1, port)?, "master_link_status", "up")?;
+        connect(db1, port)?.await_field("master_link_status", "up")?;
     }
     Ok(expected)
 }
@@ -78,7 +78,7 @@ fn keeps_its_data(site: &Site, change: impl FnOnce() -> Result<()>) -> Result<()
     writer.finish(&mut owner.context("no primary has the writer's key")?)?;
     for port in PORTS {
         let mut client = connect(db1, port)?;
-        ensure!(!field(&mut client, "dovetail_version")?.is_empty());
+        ensure!(!client.info()?.text("dovetail_version")?.is_empty());
         site.features.await_effect_on(client)?;
     }
     ensure_same(&expected, &all_keys(db1)?)
@@ -123,7 +123,7 @@ pub(crate) fn restore(site: &Site) -> Result<()> {
     db1.follow(&restore.with(EXAMPLE_TIME, &before)?)?;
     db1.follow(&swap.with("--appendonly yes", &options)?)?;
     for port in PORTS.skip(3) {
-        await_field(&mut connect(db1, port)?, "master_link_status", "up")?;
+        connect(db1, port)?.await_field("master_link_status", "up")?;
     }
     ensure_same(&expected, &all_keys(db1)?)
 }
@@ -147,7 +147,10 @@ pub(crate) fn migrate(site: &Site) -> Result<()> {
     keeps_its_data(site, || {
         let [replace, promote] = blocks("cluster.md#migrate-from-redis-or-valkey")?;
         for replica in PORTS.skip(3) {
-            let primary = field(&mut connect(db1, replica)?, "master_port")?;
+            let primary = connect(db1, replica)?
+                .info()?
+                .text("master_port")?
+                .to_owned();
             db1.follow(&replace.with("7004", &replica.to_string())?)?;
             db1.follow(&promote.with("7004", &replica.to_string())?)?;
             db1.follow(&replace.with("7004", &primary)?)?;

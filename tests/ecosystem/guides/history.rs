@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{contents, field};
+use dovetail_tests::durable::contents;
 use dovetail_tests::{Client, until};
 
 use crate::backup::{RESTORE, RESTORE_SHARD, configure_rclone, start_s3};
@@ -36,9 +36,9 @@ pub(crate) fn quiet_second(machine: &Machine) -> Result<String> {
 
 /// Waits until the history has the write that the server has just executed.
 pub(crate) fn await_history(client: &mut Client) -> Result<()> {
-    let now = field(client, "server_time_usec")?.parse::<u64>()? / 1_000_000;
+    let now = client.info()?.number("server_time_usec")? / 1_000_000;
     until("the history has this second", || {
-        let newest: u64 = field(client, "history_newest_time")?.parse()?;
+        let newest: u64 = client.info()?.parse("history_newest_time")?;
         Ok((newest >= now).then_some(()))
     })
 }

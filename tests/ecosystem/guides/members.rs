@@ -1,7 +1,6 @@
 //! Follows the procedures for shards that elect their primary.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::{Address, Client, until};
 
 use crate::backup::{RESTORE, RESTORE_SHARD, RESTORE_SNAPSHOT};
@@ -18,8 +17,8 @@ pub(crate) const PATIENT: &str = "quorum-election-timeout-ms 10000\nrepl-ack-tim
 /// Waits until all servers have a vote, and returns the index of the primary.
 fn primary_among(addresses: &[Address]) -> Result<usize> {
     let has = |address: &Address, name: &str, value: &str| {
-        let found = Client::connect(address).and_then(|mut client| field(&mut client, name));
-        found.is_ok_and(|found| found == value)
+        let info = Client::connect(address).and_then(|mut client| client.info());
+        info.is_ok_and(|info| info.get(name) == Some(value))
     };
     until("the members have a primary", || {
         let mut all = addresses.iter();
@@ -52,7 +51,13 @@ pub(crate) fn convert(site: &Site) -> Result<()> {
     db1.follow(&wait)?;
 
     let elected = primary(machines)?;
-    ensure!(!field(&mut elected.client()?, "quorum_election")?.is_empty());
+    ensure!(
+        !elected
+            .client()?
+            .info()?
+            .text("quorum_election")?
+            .is_empty()
+    );
     writer.finish(&mut elected.client()?)?;
     ensure_data(&elected.address(6379), &expected)
 }

@@ -102,8 +102,8 @@ impl Peer {
 }
 
 fn is_dovetail(machine: &Machine) -> Result<bool> {
-    let about = machine.client()?.say("INFO server")?.text();
-    Ok(about.contains("dovetail_version"))
+    let about = machine.client()?.info_of("server")?;
+    Ok(about.get("dovetail_version").is_some())
 }
 
 /// `appendonly` is the value of that directive in the old server.

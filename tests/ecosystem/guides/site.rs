@@ -4,7 +4,6 @@ use std::cell::OnceCell;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::own_network::enter_without_timeout;
 use dovetail_tests::programs::run;
 use dovetail_tests::{Client, until};
@@ -72,10 +71,7 @@ impl Features {
         ];
         for (is_on, name) in counters {
             if is_on {
-                until(name, || {
-                    let count = field(&mut client, name)?.parse::<u64>();
-                    Ok(count.is_ok_and(|count| count > 0).then_some(()))
-                })?;
+                client.await_info(name, |info| Ok(info.number(name)? > 0))?;
             }
         }
         Ok(())
@@ -154,25 +150,26 @@ impl Site {
     }
 }
 
-/// Whether `INFO replication` has this line. A connection that fails says no: Sentinel closes all after a change of roles.
-fn reports(machine: &Machine, line: &str) -> bool {
+/// Whether `INFO replication` has this field with this value. A connection that fails says no: Sentinel closes all after a
+/// change of roles.
+fn reports(machine: &Machine, name: &str, value: &str) -> bool {
     let about = machine
         .client()
-        .and_then(|mut client| client.say("INFO replication"));
-    about.is_ok_and(|about| about.text().lines().any(|found| found == line))
+        .and_then(|mut client| client.info_of("replication"));
+    about.is_ok_and(|about| about.get(name) == Some(value))
 }
 
 /// Waits until the server on the default port is a replica that is in sync.
 pub(crate) fn await_link(replica: &Machine) -> Result<()> {
     until("the replica is in sync", || {
-        Ok(reports(replica, "master_link_status:up").then_some(()))
+        Ok(reports(replica, "master_link_status", "up").then_some(()))
     })
 }
 
 /// Waits until two of the machines are replicas of the third, and returns that one.
 pub(crate) fn primary<'a>(machines: &[&'a Machine; 3]) -> Result<&'a Machine> {
     let has_two_replicas = |machine: &&Machine| {
-        reports(machine, "role:master") && reports(machine, "connected_slaves:2")
+        reports(machine, "role", "master") && reports(machine, "connected_slaves", "2")
     };
     until("the roles are settled", || {
         Ok(machines.iter().copied().find(has_two_replicas))
