@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_testkit::process::{ReservedPort, TempDir, tail};
-use dovetail_testkit::{Client, Value, until};
+use dovetail_testkit::{Client, Info, Value, until};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::machine::Machine;
@@ -66,19 +66,11 @@ impl Server {
 
     /// Sends a command, and fails if the reply is an error.
     pub(crate) fn ask(&self, line: &str) -> Result<Value> {
-        let reply = self.client()?.say(line)?;
-        ensure!(!reply.is_error(), "{line}: {reply}");
-        Ok(reply)
+        self.client()?.run(line)
     }
 
-    /// A number in `INFO`.
-    pub(crate) fn info(&self, field: &str) -> Result<u64> {
-        let text = self.ask("INFO")?.text();
-        let mut lines = text.lines();
-        let value = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        Ok(value
-            .with_context(|| format!("INFO has no {field}"))?
-            .parse()?)
+    pub(crate) fn info(&self) -> Result<Info> {
+        self.client()?.info_of("default")
     }
 
     /// Starts an AOF rewrite, unless the server has started one by itself.
@@ -90,7 +82,8 @@ impl Server {
     }
 
     pub(crate) fn is_rewriting(&self) -> Result<bool> {
-        Ok(self.info("aof_rewrite_scheduled")? + self.info("aof_rewrite_in_progress")? > 0)
+        let info = self.info()?;
+        Ok(info.number("aof_rewrite_scheduled")? + info.number("aof_rewrite_in_progress")? > 0)
     }
 
     pub(crate) fn await_rewrite(&self) -> Result<()> {

@@ -51,7 +51,7 @@ impl Scenario for Replica {
         let mut writers = Writers::connect(&self.primary)?;
         for _ in 0..2 {
             self.outrun_backlog(&mut writers)?;
-            let resyncs = self.primary.info("sync_full")?;
+            let resyncs = self.primary.info()?.number("sync_full")?;
             let _replica = command.start(&machines[0], &self.port)?;
             for _ in 0..3 {
                 writers.write(WRITES, |_, _| ())?;
@@ -60,7 +60,7 @@ impl Scenario for Replica {
                 promises.aim_cut();
             }
             ensure!(
-                self.primary.info("sync_full")? > resyncs,
+                self.primary.info()?.number("sync_full")? > resyncs,
                 "there was no full resync"
             );
         }
@@ -83,13 +83,11 @@ impl Scenario for Replica {
             self.primary_port.number()
         ))?;
         let all = lists::lengths_on(&self.primary)?;
-        let offset = self.primary.info("master_repl_offset")?;
+        let offset = self.primary.info()?.number("master_repl_offset")?;
         let caught_up = until("the replica catches up", || {
-            let is_linked = replica
-                .ask("INFO replication")?
-                .text()
-                .contains("master_link_status:up");
-            Ok((is_linked && replica.info("slave_repl_offset")? >= offset).then_some(()))
+            let info = replica.info()?;
+            let is_linked = info.text("master_link_status")? == "up";
+            Ok((is_linked && info.number("slave_repl_offset")? >= offset).then_some(()))
         });
         caught_up.with_context(|| replica.end_of_log())?;
         lists::check(&replica, all).context("after the replica has caught up")
@@ -100,13 +98,13 @@ impl Replica {
     /// Writes until the backlog has nothing that a replica has received so far.
     fn outrun_backlog(&self, writers: &mut Writers) -> Result<()> {
         let primary = &self.primary;
-        let offset = primary.info("master_repl_offset")?;
+        let offset = primary.info()?.number("master_repl_offset")?;
         primary.ask("CONFIG SET repl-backlog-size 16kb")?;
         until("the backlog drops its start", || {
             writers.write(1, |_, _| ())?;
             primary.ask(&format!("SET filler {}", "x".repeat(16 << 10)))?;
-            let is_dropped = primary.info("repl_backlog_first_byte_offset")? > offset + 1;
-            Ok((is_dropped || primary.info("repl_backlog_active")? == 0).then_some(()))
+            let is_dropped = primary.info()?.number("repl_backlog_first_byte_offset")? > offset + 1;
+            Ok((is_dropped || primary.info()?.number("repl_backlog_active")? == 0).then_some(()))
         })?;
         primary.ask("CONFIG SET repl-backlog-size 10mb").map(drop)
     }

@@ -44,7 +44,7 @@ impl Scenario for Shard {
 
         // Without the votes of both others, the shard could not do without its primary.
         for member in &members {
-            let has_vote = || Ok((member.info("quorum_has_vote")? == 1).then_some(()));
+            let has_vote = || Ok((member.info()?.number("quorum_has_vote")? == 1).then_some(()));
             until("each member has a vote", has_vote).with_context(|| logs(&members))?;
         }
         let killed = write_on_primary(&members, promises)?;
