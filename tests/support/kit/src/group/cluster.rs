@@ -94,10 +94,18 @@ impl Cluster {
     /// As [`eventually`].
     pub fn await_ready(&self) -> Result<()> {
         eventually(&self.nodes, || {
-            for node in running(&self.nodes) {
-                check_service(node).with_context(|| format!("the node on port {}", node.port()))?;
-            }
+            self.check_service()?;
             self.check_agreement()
+        })
+    }
+
+    /// Checks that the running nodes serve clients, and have their links to their primaries.
+    ///
+    /// # Errors
+    /// When one does not.
+    pub fn check_service(&self) -> Result<()> {
+        running(&self.nodes).try_for_each(|node| {
+            check_node(node).with_context(|| format!("the node on port {}", node.port()))
         })
     }
 
@@ -148,7 +156,7 @@ fn start_in_cluster_mode(nodes: &mut [Node]) -> Result<()> {
     Ok(())
 }
 
-fn check_service(node: &Node) -> Result<()> {
+fn check_node(node: &Node) -> Result<()> {
     let mut client = node.client()?;
     client.cluster_info()?.expect("cluster_state", "ok")?;
     let replication = client.info_of("replication")?;

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{Replicated, running, start_all};
+use crate::client::Client;
 use crate::node::{Node, eventually};
 use crate::process::{CONFIG_FILE, Launch};
 
@@ -44,7 +45,7 @@ impl Sentinels {
         name: &str,
         directives: &str,
     ) -> Result<Self> {
-        Self::with_directives(nodes, servers, name, |_| directives.to_owned())
+        Self::spawn(nodes, servers, name, |_| directives.to_owned())?.discovered(servers)
     }
 
     /// Like [`Self::of`], but the sentinels know each other from their start, which saves the seconds until their next hellos.
@@ -58,7 +59,7 @@ impl Sentinels {
         directives: &str,
     ) -> Result<Self> {
         let ports: Vec<u16> = nodes.iter().map(Node::port).collect();
-        Self::with_directives(nodes, servers, name, |node| {
+        Self::spawn(nodes, servers, name, |node| {
             let line = |&port: &u16| {
                 if port == node.port() {
                     format!("sentinel myid {port:040}\n")
@@ -67,10 +68,15 @@ impl Sentinels {
                 }
             };
             ports.iter().map(line).collect::<String>() + directives
-        })
+        })?
+        .discovered(servers)
     }
 
-    fn with_directives(
+    /// Like [`Self::of`], with directives for each node, and returns as soon as the sentinels answer.
+    ///
+    /// # Errors
+    /// When a sentinel does not start.
+    pub fn spawn(
         mut nodes: Vec<Node>,
         servers: &Replicated,
         name: &str,
@@ -86,14 +92,11 @@ impl Sentinels {
         }
         start_all(&mut nodes)?;
 
-        let sentinels = Self {
+        Ok(Self {
             nodes,
             name: name.to_owned(),
             replicas: servers.replicas.len(),
-        };
-        let all = sentinels.nodes.iter().chain(servers.nodes());
-        eventually(all, || sentinels.check_discovery())?;
-        Ok(sentinels)
+        })
     }
 
     /// Waits until each running sentinel knows all replicas and all other sentinels.
@@ -116,6 +119,12 @@ impl Sentinels {
         named.first().copied().context("no sentinel runs")
     }
 
+    fn discovered(self, servers: &Replicated) -> Result<Self> {
+        let all = self.nodes.iter().chain(servers.nodes());
+        eventually(all, || self.check_discovery())?;
+        Ok(self)
+    }
+
     fn check_discovery(&self) -> Result<()> {
         for sentinel in running(&self.nodes) {
             let known = sentinel.client()?.info_of("sentinel")?.record("master0")?;
@@ -131,14 +140,24 @@ impl Sentinels {
 }
 
 impl Node {
-    /// The address that this sentinel or member gives for the primary with this `name`.
+    /// Asks with [`Client::named_primary`].
+    ///
+    /// # Errors
+    /// When it gives no address.
+    pub fn named_primary(&self, name: &str) -> Result<SocketAddr> {
+        self.client()?.named_primary(name)
+    }
+}
+
+impl Client {
+    /// The address that a sentinel or a member gives for the primary with this `name`.
     ///
     /// # Errors
     /// When it gives none.
-    pub fn named_primary(&self, name: &str) -> Result<SocketAddr> {
+    pub fn named_primary(&mut self, name: &str) -> Result<SocketAddr> {
         let reply = self.run(&format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"))?;
         let [ip, port] = reply.elements() else {
-            bail!("port {} names no primary: {reply}", self.port());
+            bail!("the server names no primary: {reply}");
         };
         Ok(SocketAddr::new(ip.text().parse()?, port.text().parse()?))
     }
