@@ -76,7 +76,7 @@ fn rows(client: &mut Client, text: &str) -> Result<Vec<String>> {
 
 fn three_shards() -> Result<Cluster> {
     let cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
-    cluster.members[0].say(CREATE)?;
+    cluster.nodes[0].run(CREATE)?;
     let mut client = cluster.client();
     fill(|words| client.call(words))?;
     Ok(cluster)
@@ -87,7 +87,7 @@ fn aggregations_give_the_rows_of_a_single_server() -> Result<()> {
     let cluster = three_shards()?;
     let single = dovetail()?.start()?;
     let one = &mut single.client()?;
-    let node = &mut cluster.members[1].client()?;
+    let node = &mut cluster.nodes[1].client()?;
     one.expect(CREATE, "+OK\r\n")?;
     fill(|words| one.call(words))?;
     for text in ORDERED.iter().chain(UNORDERED) {
@@ -109,7 +109,7 @@ fn aggregations_give_the_rows_of_a_single_server() -> Result<()> {
 #[test]
 fn a_cursor_ends_with_an_error_when_slots_change() -> Result<()> {
     let cluster = three_shards()?;
-    let node = &mut cluster.members[0].client()?;
+    let node = &mut cluster.nodes[0].client()?;
     let mut open = || {
         let reply = node.say("FT.AGGREGATE i * LOAD * WITHCURSOR COUNT 1")?;
         let id = reply.items().and_then(|it| it[1].integer());
@@ -120,18 +120,18 @@ fn a_cursor_ends_with_an_error_when_slots_change() -> Result<()> {
     node.expect(&format!("FT.CURSOR DEL i {deleted}"), "+OK\r\n")?;
     let read = format!("FT.CURSOR READ i {id} COUNT {DOCUMENTS}");
     // The last primary gives a slot without keys to the first one.
-    let owner = cluster.members[0].id()?;
-    let mut source = cluster.members[2].client()?;
+    let owner = cluster.nodes[0].id()?;
+    let mut source = cluster.nodes[2].client()?;
     let is_empty = |slot: &u16| {
         let count = source.say(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
         count.is_ok_and(|it| it.integer() == Some(0))
     };
     let slot = (16_000..16_384).find(is_empty).context("no empty slot")?;
     // Only the end of an import gives the new owner the higher epoch. Without it, gossip could undo the change.
-    let from = cluster.members[2].id()?;
-    cluster.members[0].say(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
-    for member in &cluster.members {
-        member.say(&format!("CLUSTER SETSLOT {slot} NODE {owner}"))?;
+    let from = cluster.nodes[2].id()?;
+    cluster.nodes[0].run(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
+    for member in &cluster.nodes {
+        member.run(&format!("CLUSTER SETSLOT {slot} NODE {owner}"))?;
     }
     cluster.await_owner(slot, 0)?;
     let reply = node.say(&read)?;
@@ -155,7 +155,7 @@ fn hybrid_searches_have_the_ranks_of_a_single_server() -> Result<()> {
     let cluster = three_shards()?;
     let single = dovetail()?.start()?;
     let one = &mut single.client()?;
-    let node = &mut cluster.members[1].client()?;
+    let node = &mut cluster.nodes[1].client()?;
     one.expect(CREATE, "+OK\r\n")?;
     fill(|words| one.call(words))?;
     let mut routed = cluster.client();

@@ -39,7 +39,7 @@ fn go_through_life(cluster: &mut Cluster, launch: &Launch) -> Result<()> {
 fn serve_clients(launch: &Launch) -> Result<()> {
     let mut cluster = Cluster::create(&vec![launch.clone(); 6], 1)?;
     let logs = TempDir::new()?;
-    let port = cluster.members[1].port;
+    let port = cluster.nodes[1].port();
     let writers = [
         start(python()?, "writer.py", port, &logs)?,
         start(node()?, "writer.js", port, &logs)?,

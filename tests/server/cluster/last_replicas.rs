@@ -5,14 +5,12 @@ use crate::rig::Cluster;
 use anyhow::Result;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
-use dovetail_tests::durable::await_field;
-use dovetail_tests::process::Server;
 
 /// Writes a key, and waits until so many replicas have it on their disks. Returns its slot, and its primary.
 fn write_key(cluster: &Cluster, replicas: usize) -> Result<(u16, usize)> {
     let slot = slot_of(b"a");
     let primary = cluster.owner_of(slot)?;
-    let mut client = cluster.members[primary].client()?;
+    let mut client = cluster.nodes[primary].client()?;
     client.expect("SET a value", "+OK\r\n")?;
     let has_all = format!("*2\r\n:1\r\n:{replicas}\r\n");
     client.expect(&format!("WAITAOF 1 {replicas} 0"), &has_all)?;
@@ -26,13 +24,11 @@ fn without_a_limit_of_age_a_restarted_replica_takes_over() -> Result<()> {
     let replica = cluster.add(&launch, Some(cluster.owner_of(slot_of(b"a"))?))?;
     cluster.await_health()?;
     let (slot, primary) = write_key(&cluster, 1)?;
-    cluster.members[replica].kill()?;
-    cluster.members[primary].kill()?;
-    cluster.members[replica].restart()?;
+    cluster.nodes[replica].kill()?;
+    cluster.nodes[primary].kill()?;
+    cluster.nodes[replica].restart()?;
     cluster.await_owner(slot, replica)?;
-    cluster.members[replica]
-        .client()?
-        .expect("DBSIZE", ":1\r\n")
+    cluster.nodes[replica].client()?.expect("DBSIZE", ":1\r\n")
 }
 
 #[test]
@@ -46,25 +42,23 @@ fn a_replica_that_has_restarted_empty_logs_how_to_make_it_take_over() -> Result<
     let slot = slot_of(b"a");
     let primary = cluster.owner_of(slot)?;
     let replica = cluster.add(&launch, Some(primary))?;
-    cluster.members[replica].kill()?;
-    cluster.members[primary].kill()?;
-    cluster.members[replica].restart()?;
+    cluster.nodes[replica].kill()?;
+    cluster.nodes[primary].kill()?;
+    cluster.nodes[replica].restart()?;
 
-    let replica_log = |cluster: &Cluster| cluster.members[replica].server().map(Server::log);
     let command = until("the replica logs why it does not take over", || {
-        let log = replica_log(&cluster)?;
+        let log = cluster.nodes[replica].log();
         let line = log.lines().find(|line| line.contains("it has no keys"));
         let advice = line.and_then(|line| line.split_once(ADVICE));
         Ok(advice.map(|(_, command)| command.to_owned()))
     })?;
-    let role = cluster.members[replica].say("INFO replication")?;
-    assert!(role.contains("role:slave"), "{role}");
+    cluster.nodes[replica].info()?.expect("role", "slave")?;
 
     // On a slow machine, a manual failover could time out.
-    cluster.members[replica].say("CONFIG SET cluster-manual-failover-timeout 60000")?;
-    cluster.members[replica].say(&command)?;
+    cluster.nodes[replica].run("CONFIG SET cluster-manual-failover-timeout 60000")?;
+    cluster.nodes[replica].run(&command)?;
     cluster.await_owner(slot, replica)?;
-    assert_eq!(replica_log(&cluster)?.matches(ADVICE).count(), 1);
+    assert_eq!(cluster.nodes[replica].log().matches(ADVICE).count(), 1);
     Ok(())
 }
 
@@ -79,21 +73,16 @@ fn a_replica_that_has_flushed_its_data_for_a_resync_does_not_take_over() -> Resu
     let (_, primary) = write_key(&cluster, 1)?;
 
     // A new replication ID forces a full resync, whose snapshot never gets complete.
-    let mut client = cluster.members[primary].client()?;
+    let mut client = cluster.nodes[primary].client()?;
     client.expect("MSET {a}1 1 {a}2 2", "+OK\r\n")?;
     client.expect("CONFIG SET rdb-key-save-delay 1000000000", "+OK\r\n")?;
     client.expect("DEBUG CHANGE-REPL-ID", "+OK\r\n")?;
     client.say("CLIENT KILL TYPE replica")?;
-    await_field(&mut cluster.members[replica].client()?, "loading", "1")?;
-    cluster.members[primary].kill()?;
+    cluster.nodes[replica].await_field("loading", "1")?;
+    cluster.nodes[primary].kill()?;
 
-    until("the replica logs why it does not take over", || {
-        let log = cluster.members[replica].server()?.log();
-        Ok(log.contains("because it has no keys").then_some(()))
-    })?;
-    let role = cluster.members[replica].say("INFO replication")?;
-    assert!(role.contains("role:slave"), "{role}");
-    Ok(())
+    cluster.nodes[replica].await_log("because it has no keys")?;
+    cluster.nodes[replica].info()?.expect("role", "slave")
 }
 
 #[test]
@@ -105,19 +94,16 @@ fn a_replica_takes_over_from_a_successor_that_it_has_never_reached() -> Result<(
     let last = cluster.add(&launch, owner)?;
     cluster.await_health()?;
     let (slot, primary) = write_key(&cluster, 2)?;
-    cluster.members[successor].say("ACL SETUSER default -psync -sync")?;
+    cluster.nodes[successor].run("ACL SETUSER default -psync -sync")?;
     // On a slow machine, the data would be too old at the end.
-    cluster.members[last]
-        .say("CONFIG SET cluster-replica-no-failover yes cluster-replica-validity-factor 1000")?;
-    cluster.members[primary].kill()?;
+    cluster.nodes[last]
+        .run("CONFIG SET cluster-replica-no-failover yes cluster-replica-validity-factor 1000")?;
+    cluster.nodes[primary].kill()?;
     cluster.await_owner(slot, successor)?;
-    let follows = format!("master_port:{}\r\n", cluster.members[successor].port);
-    until("the last replica follows the successor", || {
-        let info = cluster.members[last].say("INFO replication")?;
-        Ok(info.contains(&follows).then_some(()))
-    })?;
-    cluster.members[last].say("CONFIG SET cluster-replica-no-failover no")?;
-    cluster.members[successor].kill()?;
+    let port = cluster.nodes[successor].port().to_string();
+    cluster.nodes[last].await_field("master_port", &port)?;
+    cluster.nodes[last].run("CONFIG SET cluster-replica-no-failover no")?;
+    cluster.nodes[successor].kill()?;
     cluster.await_owner(slot, last)?;
-    cluster.members[last].client()?.expect("DBSIZE", ":1\r\n")
+    cluster.nodes[last].client()?.expect("DBSIZE", ":1\r\n")
 }

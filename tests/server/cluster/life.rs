@@ -22,7 +22,7 @@ fn use_redis_cli(cluster: &Cluster) -> Result<()> {
     for key in ["a", "b", "foo"] {
         for words in [&["SET", key, "value"][..], &["GET", key]] {
             let program = redis7_program("redis-cli")?;
-            let port = cluster.members[0].port.to_string();
+            let port = cluster.nodes[0].port().to_string();
             let output = Command::new(program)
                 .args(["-c", "-p", &port])
                 .args(words)
@@ -54,19 +54,16 @@ pub(crate) fn lose_primary(
     // The others must know that the replica has data.
     cluster.await_health()?;
     match loss {
-        Loss::Killed => cluster.members[primary].kill()?,
-        Loss::Frozen => cluster.members[primary].freeze()?,
+        Loss::Killed => cluster.nodes[primary].kill()?,
+        Loss::Frozen => cluster.nodes[primary].pause()?,
     }
     cluster.await_owner(slot, replica)?;
     match loss {
-        Loss::Killed => cluster.members[primary].restart()?,
-        Loss::Frozen => cluster.members[primary].wake()?,
+        Loss::Killed => cluster.nodes[primary].restart()?,
+        Loss::Frozen => cluster.nodes[primary].resume()?,
     }
-    let role = format!("master_port:{}\r\n", cluster.members[replica].port);
-    until("the former primary is a replica", || {
-        let info = cluster.members[primary].say("INFO replication")?;
-        Ok(info.contains(&role).then_some(()))
-    })?;
+    let port = cluster.nodes[replica].port().to_string();
+    cluster.nodes[primary].await_field("master_port", &port)?;
     cluster.await_health()?;
     Ok(replica)
 }
@@ -90,10 +87,10 @@ pub(crate) fn grow_and_shrink(
 
 /// All nodes end, and only then start again.
 fn restart_all(cluster: &mut Cluster) -> Result<()> {
-    for member in &mut cluster.members {
+    for member in &mut cluster.nodes {
         member.stop()?;
     }
-    for member in &mut cluster.members {
+    for member in &mut cluster.nodes {
         member.restart()?;
     }
     cluster.await_health()
@@ -117,7 +114,7 @@ fn no_acknowledged_write_is_lost_by_reshards_failovers_and_restarts() -> Result<
     let written = Writers::on(&cluster).stop()?;
     restart_all(&mut cluster)?;
     ensure_complete(&cluster, &written)?;
-    let report = cluster.tool(&["check", &address(cluster.members[0].port)])?;
+    let report = cluster.tool(&["check", &address(cluster.nodes[0].port())])?;
     ensure!(
         report.contains("[OK] All nodes agree about slots"),
         "{report}"
@@ -153,8 +150,8 @@ fn mix_with(other: &Launch) -> Result<()> {
         // For two node timeouts after an election, a replica of Redis counts the same votes again when its primary fails.
         // Then it claims the slots with its old epoch, which no other node accepts. A restart makes it forget them.
         let replica = cluster.replica_of(primary)?;
-        cluster.members[replica].stop()?;
-        cluster.members[replica].restart()?;
+        cluster.nodes[replica].stop()?;
+        cluster.nodes[replica].restart()?;
         let replica = lose_primary(&mut cluster, slot, primary, Loss::Killed)?;
         lose_primary(&mut cluster, slot, replica, Loss::Frozen)?;
     }
@@ -177,12 +174,13 @@ fn with_peers_dovetail_and_other_servers_work_in_one_cluster_in_every_role() -> 
 /// Restarts all nodes as another program, with the same files, while clients write.
 fn replace_all(cluster: &mut Cluster, launch: &Launch) -> Result<()> {
     let launch = quick_replication(launch.clone()).option("appendonly", "yes");
-    for index in 0..cluster.members.len() {
+    for index in 0..cluster.nodes.len() {
         if let Some(slot) = cluster.slot_of(index)? {
             cluster.hand_over(slot, index)?;
         }
-        cluster.members[index].stop()?;
-        cluster.members[index].restart_as(&launch)?;
+        cluster.nodes[index].stop()?;
+        cluster.nodes[index].set_launch(&launch);
+        cluster.nodes[index].restart()?;
         cluster.await_health()?;
     }
     Ok(())
@@ -205,12 +203,12 @@ fn with_peers_a_cluster_moves_from_redis_to_valkey_through_dovetail_without_losi
 fn restart_under_load(cluster: &mut Cluster, slot: u16, primary: usize) -> Result<()> {
     let writers = Writers::on(cluster);
     let replica = cluster.replica_of(primary)?;
-    cluster.members[primary].stop()?;
+    cluster.nodes[primary].stop()?;
     // No other node can have noticed a failure yet: the replica was asked.
-    let log = cluster.members[replica].server()?.log();
+    let log = cluster.nodes[replica].log();
     ensure!(log.contains("asks this replica to take over"), "{log}");
     cluster.await_owner(slot, replica)?;
-    cluster.members[primary].restart()?;
+    cluster.nodes[primary].restart()?;
     cluster.await_health()?;
     ensure_complete(cluster, &writers.stop()?)
 }
@@ -221,12 +219,20 @@ fn a_replica_that_is_reset_drops_the_data_of_modules_beside_the_keys() -> Result
     const SNAPSHOT: &[u8] = b"REDIS0012\
         \xf7\x81\x19\xe6\xab\xb1\x3c\xa9\x78\x17\x02\x01\x02\x01\x05\x03idx\x00\xff\0\0\0\0\0\0\0\0";
     let mut cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
-    let primary = &cluster.members[0];
-    std::fs::write(primary.server()?.dir().join("dump.rdb"), SNAPSHOT)?;
+    let primary = &cluster.nodes[0];
+    std::fs::write(primary.dir().join("dump.rdb"), SNAPSHOT)?;
     primary.client()?.expect("DEBUG RELOAD NOSAVE", "+OK\r\n")?;
     let replica = cluster.add(&dovetail()?, Some(0))?;
-    let replica = &cluster.members[replica];
-    let has_block = || anyhow::Ok(replica.say("INFO modules")?.contains("carried_block"));
+    let replica = &cluster.nodes[replica];
+    let has_block = || {
+        anyhow::Ok(
+            replica
+                .info()?
+                .with_prefix("carried_block")
+                .next()
+                .is_some(),
+        )
+    };
     until("the replica has the block", || {
         Ok(has_block()?.then_some(()))
     })?;

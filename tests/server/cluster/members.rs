@@ -1,22 +1,21 @@
 //! What tools see of nodes that join a cluster, and of those that give up their slots.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, as_node};
+use crate::rig::{Cluster, new_node};
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::process::free_port;
 
 #[test]
 fn a_node_that_has_not_answered_is_no_member_and_can_be_forgotten() -> Result<()> {
-    let launch = as_node(&dovetail()?, free_port()?);
-    let node = launch.option("cluster-node-timeout", "600000").start()?;
+    let mut node = new_node(&dovetail()?)?;
+    node.set_option("cluster-node-timeout", "600000");
+    node.restart()?;
     let mut client = node.client()?;
     client.expect("CLUSTER MEET 127.0.0.1 1 1", "+OK\r\n")?;
     let nodes = client.say("CLUSTER NODES")?.text();
     let other = nodes.lines().find(|line| !line.contains("myself"));
     let words: Vec<&str> = other.context("no other node")?.split(' ').collect();
     ensure!(words[2] == "handshake", "{nodes}");
-    let info = client.say("CLUSTER INFO")?.text();
-    ensure!(info.contains("cluster_known_nodes:1\r\n"), "{info}");
+    client.cluster_info()?.expect("cluster_known_nodes", "1")?;
     client.expect(&format!("CLUSTER FORGET {}", words[0]), "+OK\r\n")?;
     ensure!(client.say("CLUSTER NODES")?.text().lines().count() == 1);
     Ok(())
@@ -29,11 +28,16 @@ fn a_replica_accepts_the_news_of_a_new_owner_and_changes_nothing() -> Result<()>
     let replica = cluster.add(&dovetail()?, Some(0))?;
     cluster.await_health()?;
     let owner = cluster.owner_of(0)?;
-    let other = cluster.members[(owner + 1) % 3].id()?;
-    let replica = &cluster.members[replica];
-    ensure!(replica.say(&format!("CLUSTER SETSLOT 0 NODE {other}"))? == "OK");
-    let owner = cluster.members[owner].id()?;
-    let nodes = replica.say("CLUSTER NODES")?;
+    let other = cluster.nodes[(owner + 1) % 3].id()?;
+    let replica = &cluster.nodes[replica];
+    ensure!(
+        replica
+            .run(&format!("CLUSTER SETSLOT 0 NODE {other}"))?
+            .text()
+            == "OK"
+    );
+    let owner = cluster.nodes[owner].id()?;
+    let nodes = replica.run("CLUSTER NODES")?.text();
     let has_slot = |line: &str| line.starts_with(&owner) && line.contains(" connected 0-");
     ensure!(nodes.lines().any(has_slot), "{nodes}");
     for words in ["STABLE".to_owned(), format!("NODE {}", replica.id()?)] {

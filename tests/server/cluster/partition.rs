@@ -29,14 +29,14 @@ fn cut_off(first: &Launch, second: &Launch) -> Result<()> {
     cluster.client().call(&["SET", "a", "before"])?;
     own_network::cut(true)?;
     until("the primary without a majority refuses writes", || {
-        let reply = cluster.members[LONELY].client()?.say("SET a lost")?;
+        let reply = cluster.nodes[LONELY].client()?.say("SET a lost")?;
         Ok(reply.text().contains("CLUSTERDOWN").then_some(()))
     })?;
     until("the replica has replaced it", || {
         Ok((cluster.owner_of(SLOT)? == replica).then_some(()))
     })?;
     until("the replica accepts writes", || {
-        let reply = cluster.members[replica].client()?.say("SET a after")?;
+        let reply = cluster.nodes[replica].client()?.say("SET a after")?;
         Ok((!reply.is_error()).then_some(()))
     })?;
     own_network::cut(false)?;

@@ -1,9 +1,10 @@
 //! A node sends its password, queries and keys only to nodes that prove that they know the password.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::Cluster;
 use crate::search::{await_all, three_shards};
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::Node;
 use dovetail_tests::deadline::{TIMEOUT, until};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::value::Value;
@@ -14,9 +15,9 @@ use std::sync::mpsc::{Receiver, channel};
 const UNPROVEN: &str = "has not proved that it knows masterauth";
 
 fn set_passwords(cluster: &Cluster) -> Result<()> {
-    for member in &cluster.members {
-        member.say("ACL SETUSER node on >former >secret +@all ~* &*")?;
-        member.say("CONFIG SET masteruser node masterauth secret")?;
+    for member in &cluster.nodes {
+        member.run("ACL SETUSER node on >former >secret +@all ~* &*")?;
+        member.run("CONFIG SET masteruser node masterauth secret")?;
     }
     Ok(())
 }
@@ -42,7 +43,7 @@ fn echo_first_request(mut socket: TcpStream) -> Result<Vec<Value>> {
 }
 
 /// Lets `member` announce the port of a server that lacks the password. The receiver gets the requests of each connection.
-fn redirect(member: &Member) -> Result<Receiver<Vec<Value>>> {
+fn redirect(member: &Node) -> Result<Receiver<Vec<Value>>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (sender, receiver) = channel();
     let port = listener.local_addr()?.port();
@@ -52,7 +53,7 @@ fn redirect(member: &Member) -> Result<Receiver<Vec<Value>>> {
             .flat_map(echo_first_request)
             .try_for_each(|requests| sender.send(requests))
     });
-    member.say(&format!("CONFIG SET cluster-announce-port {port}"))?;
+    member.run(&format!("CONFIG SET cluster-announce-port {port}"))?;
     Ok(receiver)
 }
 
@@ -68,19 +69,13 @@ fn only_challenge(stranger: &Receiver<Vec<Value>>) -> Result<Vec<Value>> {
     Ok(words)
 }
 
-fn await_log(member: &Member, text: &str) -> Result<()> {
-    until(&format!("the log says `{text}`"), || {
-        Ok(member.server()?.log().contains(text).then_some(()))
-    })
-}
-
 #[test]
 fn a_query_or_a_move_of_slots_goes_only_to_a_node_that_proves_itself() -> Result<()> {
     let cluster = three_shards()?;
     set_passwords(&cluster)?;
     await_all(&cluster)?;
-    let first = &cluster.members[0];
-    let second = &cluster.members[1];
+    let first = &cluster.nodes[0];
+    let second = &cluster.nodes[1];
     let stranger = redirect(second)?;
     until("the query meets the stranger", || {
         let reply = first.client()?.say("FT.SEARCH idx *")?.to_string();
@@ -89,14 +84,14 @@ fn a_query_or_a_move_of_slots_goes_only_to_a_node_that_proves_itself() -> Result
     let mut nonces = vec![only_challenge(&stranger)?.remove(5)];
     let export = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", second.id()?);
     for request in [&export, "CLUSTER MIGRATION IMPORT 6000 6000"] {
-        first.say(request)?;
+        first.run(request)?;
         let nonce = only_challenge(&stranger)?.remove(5);
         ensure!(!nonces.contains(&nonce), "a nonce is used twice");
         nonces.push(nonce);
     }
-    second.say("CONFIG SET cluster-announce-port 0")?;
+    second.run("CONFIG SET cluster-announce-port 0")?;
     await_all(&cluster)?;
-    first.say(&export)?;
+    first.run(&export)?;
     cluster.await_owner(0, 1)
 }
 
@@ -105,12 +100,12 @@ fn a_replica_follows_only_a_proven_primary_and_a_relayed_challenge_gets_no_answe
     let mut cluster = Cluster::create(&vec![dovetail()?; 3], 0)?;
     let replica = cluster.add(&dovetail()?, Some(0))?;
     set_passwords(&cluster)?;
-    let primary = &cluster.members[0];
-    let replica = &cluster.members[replica];
+    let primary = &cluster.nodes[0];
+    let replica = &cluster.nodes[replica];
     let stranger = redirect(primary)?;
     let challenge = Value::Array(only_challenge(&stranger)?).encode();
-    await_log(replica, UNPROVEN)?;
-    let relay_to = |member: &Member| {
+    replica.await_log(UNPROVEN)?;
+    let relay_to = |member: &Node| {
         let mut client = member.client()?;
         client.send_raw(&challenge)?;
         client.read()
@@ -118,7 +113,7 @@ fn a_replica_follows_only_a_proven_primary_and_a_relayed_challenge_gets_no_answe
     // A proxy at the announced address may pass a challenge on, but only to the node that is meant.
     ensure!(!relay_to(primary)?.is_error());
     ensure!(relay_to(replica)?.text().starts_with("WRONGNODE"));
-    primary.say("CONFIG SET cluster-announce-port 0")?;
+    primary.run("CONFIG SET cluster-announce-port 0")?;
     ensure!(relay_to(primary)?.text().starts_with("WRONGNODE"));
     cluster.await_health()?;
 
@@ -135,9 +130,9 @@ fn a_node_of_redis_gets_the_password_only_in_a_trusted_network() -> Result<()> {
     let mut cluster = Cluster::create(&[launch_redis7()?, dovetail()?, dovetail()?], 0)?;
     let replica = cluster.add(&dovetail()?, Some(0))?;
     set_passwords(&cluster)?;
-    let replica = &cluster.members[replica];
-    replica.say("CLIENT KILL TYPE master")?;
-    await_log(replica, "add its address to cluster-trusted-networks")?;
-    replica.say("CONFIG SET cluster-trusted-networks 127.0.0.0/8")?;
+    let replica = &cluster.nodes[replica];
+    replica.run("CLIENT KILL TYPE master")?;
+    replica.await_log("add its address to cluster-trusted-networks")?;
+    replica.run("CONFIG SET cluster-trusted-networks 127.0.0.0/8")?;
     cluster.await_health()
 }

@@ -1,9 +1,10 @@
 //! Clusters of linearizable shards (`replication-mode quorum`): failovers and slot migrations lose nothing.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::{Cluster, follows};
 use crate::writers::{Writers, ensure_complete};
 use anyhow::{Result, ensure};
+use dovetail_tests::Node;
 use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::Launch;
@@ -23,17 +24,17 @@ fn cluster() -> Result<Cluster> {
     Cluster::create(&vec![quorum(3)?; 9], 2)
 }
 
-fn has(member: &Member, line: &str) -> Result<bool> {
-    Ok(member.say("INFO replication")?.contains(line))
+fn has(node: &Node, name: &str, value: &str) -> Result<bool> {
+    Ok(node.client()?.info_of("replication")?.text(name)? == value)
 }
 
 /// The two replicas of a primary.
 fn replicas_of(cluster: &Cluster, primary: usize) -> Result<[usize; 2]> {
-    let follows = format!("master_port:{}\r\n", cluster.members[primary].port);
+    let primary = &cluster.nodes[primary];
     until("the primary has two replicas", || {
         let mut found = Vec::new();
-        for (index, member) in cluster.members.iter().enumerate() {
-            if has(member, &follows)? && has(member, "master_link_status:up")? {
+        for (index, member) in cluster.nodes.iter().enumerate() {
+            if follows(member, primary)? && has(member, "master_link_status", "up")? {
                 found.push(index);
             }
         }
@@ -52,17 +53,17 @@ fn a_write_of_the_majority_outlives_the_election_of_a_replica_that_lacks_it() ->
     let mut cluster = cluster()?;
     let [informed, behind] = replicas_of(&cluster, 0)?;
     cluster.client().call(&["SET", "b", "old"])?;
-    cluster.members[informed].say("CONFIG SET cluster-replica-no-failover yes")?;
+    cluster.nodes[informed].run("CONFIG SET cluster-replica-no-failover yes")?;
     // With these it cannot connect again.
-    cluster.members[behind].say("CONFIG SET masteruser unknown masterauth wrong")?;
-    cluster.members[behind].say("CLIENT KILL TYPE master")?;
+    cluster.nodes[behind].run("CONFIG SET masteruser unknown masterauth wrong")?;
+    cluster.nodes[behind].run("CLIENT KILL TYPE master")?;
     cluster.client().call(&["SET", "b", "new"])?;
-    cluster.members[0].kill()?;
+    cluster.nodes[0].kill()?;
 
-    let mut client = cluster.members[behind].client()?;
+    let mut client = cluster.nodes[behind].client()?;
     client.call(&["CONFIG", "SET", "masteruser", "", "masterauth", ""])?;
     until("the replica without the write is elected", || {
-        Ok(has(&cluster.members[behind], "quorum_state:primary")?.then_some(()))
+        Ok(has(&cluster.nodes[behind], "quorum_state", "primary")?.then_some(()))
     })?;
     ensure_value(&cluster, "new")
 }
@@ -77,7 +78,7 @@ fn the_loss_of_a_machine_with_most_primaries_loses_no_write_and_stops_no_shard()
     }
 
     for member in [0, 1, replica] {
-        cluster.members[member].kill()?;
+        cluster.nodes[member].kill()?;
     }
     for key in keys {
         let found = cluster.client().call(&["SET", key, "after", "GET"])?.text();
@@ -93,37 +94,37 @@ fn redis_keeps_a_reassigned_slot_when_a_member_that_missed_the_change_is_elected
     let mut cluster = Cluster::create(&vec![durable.option("appendfsync", "always"); 9], 2)?;
     let [voter, absent] = replicas_of(&cluster, 0)?;
     until("the members have votes that outlive a restart", || {
-        let has_vote = "has_vote:1\r\nquorum_complete:1\r\nquorum_durable:1";
-        let [one, other] = [voter, absent].map(|member| has(&cluster.members[member], has_vote));
+        let [one, other] =
+            [voter, absent].map(|member| has(&cluster.nodes[member], "quorum_has_vote", "1"));
         Ok((one? && other?).then_some(()))
     })?;
 
     let redis = launch_redis7()?.option("cluster-require-full-coverage", "no");
     let redis = cluster.add(&redis, None)?;
-    cluster.members[voter].say("CONFIG SET cluster-replica-no-failover yes")?;
-    cluster.members[absent].kill()?;
+    cluster.nodes[voter].run("CONFIG SET cluster-replica-no-failover yes")?;
+    cluster.nodes[absent].kill()?;
 
     // On a busy disk, the voter can take more than a second to confirm the change.
-    cluster.members[0].say("CONFIG SET repl-ack-timeout-ms 60000")?;
+    cluster.nodes[0].run("CONFIG SET repl-ack-timeout-ms 60000")?;
     let delete = format!("CLUSTER DELSLOTS {SLOT}");
-    cluster.members[0].say(&delete)?;
+    cluster.nodes[0].run(&delete)?;
 
     // Once Redis knows the primary's new epoch, no older claim can fill the slot again.
-    let bumped = cluster.members[0].say("CLUSTER BUMPEPOCH")?;
+    let bumped = cluster.nodes[0].run("CLUSTER BUMPEPOCH")?.text();
     let epoch = bumped.rsplit(' ').next().unwrap_or_default();
     until("Redis has heard from the primary", || {
-        let nodes = cluster.members[redis].say("CLUSTER NODES")?;
+        let nodes = cluster.nodes[redis].run("CLUSTER NODES")?.text();
         Ok(nodes
             .contains(&format!(" {epoch} connected 0-"))
             .then_some(()))
     })?;
     for request in [&delete, &delete.replace("DEL", "ADD"), "SET b new"] {
-        until(request, || Ok(cluster.members[redis].say(request).ok()))?;
+        until(request, || Ok(cluster.nodes[redis].run(request).ok()))?;
     }
     cluster.await_owner(SLOT, redis)?;
 
-    cluster.members[0].kill()?;
-    cluster.members[absent].restart()?;
+    cluster.nodes[0].kill()?;
+    cluster.nodes[absent].restart()?;
     cluster.await_owner(0, absent)?;
     cluster.await_owner(SLOT, redis)?;
     ensure_value(&cluster, "new")
@@ -133,7 +134,7 @@ fn redis_keeps_a_reassigned_slot_when_a_member_that_missed_the_change_is_elected
 fn a_linearizable_node_needs_no_full_coverage_unless_its_operator_says_so() -> Result<()> {
     let strict = quorum(1)?.option("cluster-require-full-coverage", "yes");
     let cluster = Cluster::create(&[quorum(1)?, strict, dovetail()?], 0)?;
-    for (member, expected) in cluster.members.iter().zip(["no", "yes", "yes"]) {
+    for (member, expected) in cluster.nodes.iter().zip(["no", "yes", "yes"]) {
         let reply = member
             .client()?
             .say("CONFIG GET cluster-require-full-coverage")?;
@@ -155,11 +156,11 @@ fn redis_cli_reshards_while_clients_write_and_the_slots_outlive_both_primaries()
     cluster.reshard(20, 0, 1)?;
     cluster.await_owner(19, 1)?;
     let written = writers.stop()?;
-    cluster.members[0].kill()?;
+    cluster.nodes[0].kill()?;
     ensure_complete(&cluster, &written)?;
-    cluster.members[0].restart()?;
+    cluster.nodes[0].restart()?;
     cluster.await_health()?;
-    cluster.members[1].kill()?;
+    cluster.nodes[1].kill()?;
     ensure!(cluster.client().call(&["GET", ""])?.text() == "moved");
     ensure_complete(&cluster, &written)
 }
@@ -169,15 +170,15 @@ fn slots_move_although_one_replica_of_each_shard_is_down() -> Result<()> {
     let mut cluster = cluster()?;
     cluster.client().call(&["SET", "b", "value"])?;
     let down = [replicas_of(&cluster, 0)?[0], replicas_of(&cluster, 1)?[0]];
-    let source = cluster.members[0].id()?;
+    let source = cluster.nodes[0].id()?;
     until("the target is confirmed", || {
-        let reply = cluster.members[1].client()?.say("SET c value")?;
+        let reply = cluster.nodes[1].client()?.say("SET c value")?;
         Ok((!reply.is_error()).then_some(()))
     })?;
     for replica in down {
-        cluster.members[replica].kill()?;
+        cluster.nodes[replica].kill()?;
     }
-    cluster.members[1].say(&format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}"))?;
+    cluster.nodes[1].run(&format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}"))?;
     cluster.await_owner(SLOT, 1)?;
     ensure_value(&cluster, "value")
 }
@@ -187,8 +188,8 @@ fn slots_do_not_move_between_a_linearizable_shard_and_another() -> Result<()> {
     let mut cluster = Cluster::create(&[quorum(2)?, dovetail()?, dovetail()?], 0)?;
     cluster.add(&quorum(2)?, Some(0))?;
     cluster.client().call(&["SET", "b", "value"])?;
-    let [strict, other] = [0, 2].map(|index| &cluster.members[index]);
-    let refusal = |member: &Member, request: String| -> Result<()> {
+    let [strict, other] = [0, 2].map(|index| &cluster.nodes[index]);
+    let refusal = |member: &Node, request: String| -> Result<()> {
         let reply = member.client()?.say(&request)?.text();
         ensure!(reply.contains("quorum or all"), "{request}: {reply}");
         Ok(())
@@ -197,7 +198,7 @@ fn slots_do_not_move_between_a_linearizable_shard_and_another() -> Result<()> {
     refusal(strict, format!("CLUSTER SETSLOT 16000 IMPORTING {id}"))?;
     refusal(strict, format!("CLUSTER SETSLOT {SLOT} MIGRATING {id}"))?;
     refusal(strict, format!("CLUSTER SETSLOT {SLOT} NODE {id}"))?;
-    strict.say(&format!(
+    strict.run(&format!(
         "CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {id}"
     ))?;
     until("the migration has failed", || {
@@ -212,7 +213,7 @@ fn redis_cli_adds_a_shard_and_removes_it() -> Result<()> {
     let mut cluster = Cluster::create(&vec![quorum(2)?; 6], 1)?;
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     cluster.client().call(&["SET", "b", "value"])?;
-    for member in &cluster.members[..3] {
+    for member in &cluster.nodes[..3] {
         until("the library is loaded", || {
             let reply = member
                 .client()?
@@ -223,7 +224,7 @@ fn redis_cli_adds_a_shard_and_removes_it() -> Result<()> {
     let primary = cluster.add(&quorum(2)?, None)?;
     let replica = cluster.add(&quorum(2)?, Some(primary))?;
     until("the new shard has the library", || {
-        let reply = cluster.members[primary].client()?.say("FCALL one 0")?;
+        let reply = cluster.nodes[primary].client()?.say("FCALL one 0")?;
         Ok((reply.integer() == Some(1)).then_some(()))
     })?;
     cluster.remove(replica)?;
@@ -238,14 +239,14 @@ fn a_majority_that_restarts_without_its_primary_elects_one() -> Result<()> {
     let replicas = replicas_of(&cluster, 0)?;
     cluster.client().call(&["SET", "b", "value"])?;
     until("both replicas keep their votes in a restart", || {
-        let [first, second] = replicas.map(|it| has(&cluster.members[it], "quorum_durable:1"));
+        let [first, second] = replicas.map(|it| has(&cluster.nodes[it], "quorum_durable", "1"));
         Ok((first? && second?).then_some(()))
     })?;
     for member in [0, replicas[0], replicas[1]] {
-        cluster.members[member].kill()?;
+        cluster.nodes[member].kill()?;
     }
     for replica in replicas {
-        cluster.members[replica].restart()?;
+        cluster.nodes[replica].restart()?;
     }
     ensure_value(&cluster, "value")
 }
@@ -255,11 +256,11 @@ fn a_shard_that_restarts_from_older_snapshots_does_not_take_its_slots_back() -> 
     let mut cluster = cluster()?;
     cluster.client().call(&["SET", "b", "old"])?;
     let move_slot = |from: usize, to: usize| {
-        let source = cluster.members[from].id()?;
+        let source = cluster.nodes[from].id()?;
         until("the slot moves", || {
             let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}");
             // If the replicas are slow to confirm it, the node closes the connection.
-            let reply = cluster.members[to].client()?.say(&request);
+            let reply = cluster.nodes[to].client()?.say(&request);
             Ok(reply.is_ok_and(|reply| !reply.is_error()).then_some(()))
         })?;
         cluster.await_owner(SLOT, to)
@@ -271,16 +272,16 @@ fn a_shard_that_restarts_from_older_snapshots_does_not_take_its_slots_back() -> 
     let on_all = |request| {
         shard
             .iter()
-            .try_for_each(|it| cluster.members[*it].say(request).map(drop))
+            .try_for_each(|it| cluster.nodes[*it].run(request).map(drop))
     };
     on_all("SAVE")?;
     move_slot(1, 2)?;
     cluster.client().call(&["SET", "b", "new"])?;
     for member in shard {
-        cluster.members[member].kill()?;
+        cluster.nodes[member].kill()?;
     }
     for member in shard {
-        cluster.members[member].restart()?;
+        cluster.nodes[member].restart()?;
     }
     // This key is in another slot of that shard.
     cluster.client().call(&["SET", "c", "served"])?;

@@ -1,14 +1,15 @@
 //! Dovetail refuses atomic slot migration with Redis, but follows the migrations between nodes of Redis as a replica.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member, as_node};
+use crate::rig::{Cluster, new_node};
 use crate::slot_moves::field;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::Client;
+use dovetail_tests::Node;
 use dovetail_tests::deadline::{TIMEOUT, until};
 use dovetail_tests::generate::words;
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
-use dovetail_tests::process::{Launch, TempDir, free_port};
+use dovetail_tests::process::Launch;
 use dovetail_tests::replicas::{await_same_offset, quick_replication};
 use dovetail_tests::value::{Value, request};
 use std::net::TcpListener;
@@ -56,7 +57,7 @@ fn cluster() -> Result<Cluster> {
     }
     lines.push("VADD {b}vectors VALUES 2 1 0 east".to_owned());
     lines.extend(["ARSET {b}array 1000000 far", "ARINSERT {b}array a b"].map(str::to_owned));
-    let mut client = cluster.members[REDIS].client()?;
+    let mut client = cluster.nodes[REDIS].client()?;
     for lines in lines.chunks(1_000) {
         let commands: Vec<_> = lines.iter().map(|line| words(line)).collect();
         ensure!(!client.pipeline(&commands)?.iter().any(Value::is_error));
@@ -65,7 +66,7 @@ fn cluster() -> Result<Cluster> {
 }
 
 /// What clients see of the values of `cluster`.
-fn contents(member: &Member) -> Result<Vec<Value>> {
+fn contents(member: &Node) -> Result<Vec<Value>> {
     let mut lines: Vec<String> = (0..STRINGS)
         .step_by(7)
         .map(|it| format!("GET {{b}}{it}"))
@@ -89,13 +90,15 @@ fn contents(member: &Member) -> Result<Vec<Value>> {
     client.pipeline(&lines.iter().map(|line| words(line)).collect::<Vec<_>>())
 }
 
-fn status(member: &Member, name: &str) -> Result<String> {
+fn status(member: &Node, name: &str) -> Result<String> {
     let jobs = member.client()?.say("CLUSTER MIGRATION STATUS ALL")?;
     Ok(field(&jobs, name).unwrap_or_default())
 }
 
 fn import(cluster: &Cluster, target: usize) -> Result<String> {
-    cluster.members[target].say(&format!("CLUSTER MIGRATION IMPORT {RANGES}"))
+    cluster.nodes[target]
+        .run(&format!("CLUSTER MIGRATION IMPORT {RANGES}"))
+        .map(|id| id.text())
 }
 
 fn move_to(cluster: &Cluster, target: usize) -> Result<()> {
@@ -104,19 +107,15 @@ fn move_to(cluster: &Cluster, target: usize) -> Result<()> {
 }
 
 /// Waits until the node stores no key at all.
-fn await_empty(member: &Member) -> Result<()> {
+fn await_empty(member: &Node) -> Result<()> {
     until("the keys are deleted", || {
-        Ok((!member.say("INFO keyspace")?.contains("db0")).then_some(()))
+        Ok(member.info()?.get("db0").is_none().then_some(()))
     })
 }
 
-fn full_resyncs(cluster: &Cluster) -> Result<Vec<String>> {
-    let counts = cluster.members.iter().map(|member| {
-        let stats = member.say("INFO stats")?;
-        let line = stats.lines().find(|line| line.starts_with("sync_full:"));
-        Ok(line.context("the count")?.to_owned())
-    });
-    counts.collect()
+fn full_resyncs(cluster: &Cluster) -> Result<Vec<u64>> {
+    let count = |node: &Node| node.info()?.number("sync_full");
+    cluster.nodes.iter().map(count).collect()
 }
 
 /// Appends numbers to a list until `is_over`. Each reply shows that no write was lost or repeated. Returns their number.
@@ -145,8 +144,8 @@ fn with_peers_replicas_follow_migrations_between_nodes_of_redis() -> Result<()> 
         let launch = dovetail()?.option("cluster-allow-replica-migration", "no");
         replicas.push((cluster.add(&launch, Some(primary))?, primary));
     }
-    let (resyncs, values) = (full_resyncs(&cluster)?, contents(&cluster.members[REDIS])?);
-    let keys = |member: &Member| {
+    let (resyncs, values) = (full_resyncs(&cluster)?, contents(&cluster.nodes[REDIS])?);
+    let keys = |member: &Node| {
         member
             .client()?
             .say("DBSIZE")?
@@ -155,7 +154,7 @@ fn with_peers_replicas_follow_migrations_between_nodes_of_redis() -> Result<()> 
     };
     let mut source = REDIS;
     for target in [OTHER_REDIS, REDIS] {
-        cluster.members[source].say("DEL {b}log")?;
+        cluster.nodes[source].run("DEL {b}log")?;
         let is_over = AtomicBool::new(false);
         let written = std::thread::scope(|scope| {
             let writer = scope.spawn(|| write(&cluster, &is_over));
@@ -163,7 +162,7 @@ fn with_peers_replicas_follow_migrations_between_nodes_of_redis() -> Result<()> 
             is_over.store(true, Ordering::SeqCst);
             moved.and(writer.join().ok().context("the writer has panicked")?)
         })?;
-        let owner = &cluster.members[target];
+        let owner = &cluster.nodes[target];
         let mut client = owner.client()?;
         let log = client.say("LRANGE {b}log 0 -1")?;
         let names = log.elements().iter().map(Value::text);
@@ -173,10 +172,10 @@ fn with_peers_replicas_follow_migrations_between_nodes_of_redis() -> Result<()> 
             contents(owner)? == values,
             "the values of node {target} differ"
         );
-        await_empty(&cluster.members[source])?;
+        await_empty(&cluster.nodes[source])?;
         for &(replica, primary) in &replicas {
-            let member = &cluster.members[replica];
-            await_same_offset(&[cluster.members[primary].server()?, member.server()?])?;
+            let member = &cluster.nodes[replica];
+            await_same_offset(&[cluster.nodes[primary].server()?, member.server()?])?;
             if primary == target {
                 ensure!(
                     contents(member)? == values && keys(member)? == keys(owner)?,
@@ -199,7 +198,7 @@ fn with_peers_a_target_that_runs_redis_shows_the_advice_to_reshard() -> Result<(
     let (source, target) = (0, 1);
     import(&cluster, target)?;
     until("the target shows the advice", || {
-        let error = status(&cluster.members[target], "last_error")?;
+        let error = status(&cluster.nodes[target], "last_error")?;
         Ok(error.contains(ADVICE).then_some(()))
     })?;
     cluster.await_owner(SLOT, source)
@@ -208,9 +207,9 @@ fn with_peers_a_target_that_runs_redis_shows_the_advice_to_reshard() -> Result<(
 #[test]
 fn an_atomic_migration_with_redis_is_refused_with_the_advice_to_reshard() -> Result<()> {
     let cluster = Cluster::create(&[launch_redis7()?, dovetail()?, dovetail()?], 0)?;
-    let redis = cluster.members[REDIS].id()?;
+    let redis = cluster.nodes[REDIS].id()?;
     let slot = cluster.slot_of(DOVETAIL)?.context("it has slots")?;
-    let mut client = cluster.members[DOVETAIL].client()?;
+    let mut client = cluster.nodes[DOVETAIL].client()?;
 
     let export = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {redis}");
     for reply in [
@@ -265,12 +264,10 @@ fn a_replica_outside_a_cluster_trims_slots_in_slices() -> Result<()> {
     until("the last change", || {
         Ok((client.say("GET a")?.text() == "1").then_some(()))
     })?;
-    let info = client.say("INFO keyspace commandstats")?.text();
-    ensure!(
-        info.contains("db0:keys=1,") && !info.contains("db1:"),
-        "{info}"
-    );
-    ensure!(!info.contains("trimslots:calls=2,"), "{info}");
+    let info = client.info()?;
+    info.record("db0")?.expect("keys", "1")?;
+    ensure!(info.get("db1").is_none(), "{info}");
+    ensure!(info.calls("trimslots")? != 2, "{info}");
     Ok(())
 }
 
@@ -278,12 +275,10 @@ fn a_replica_outside_a_cluster_trims_slots_in_slices() -> Result<()> {
 fn an_aof_of_redis_with_trimslots_is_loaded_with_and_without_a_cluster() -> Result<()> {
     let trim = format!("TRIMSLOTS RANGES 1 {OTHER_SLOT} {OTHER_SLOT}");
     let log = wire(&["SET {a}old 1", "SET b 1", &trim, "SET {a}new 1"]);
-    for launch in [dovetail()?, as_node(&dovetail()?, free_port()?)] {
-        let folder = TempDir::new()?;
-        std::fs::write(folder.path().join("appendonly.aof"), &log)?;
-        let mut server = launch.spawn_in(folder, free_port()?)?;
-        server.wait_ready()?;
-        let mut client = server.client()?;
+    for mut node in [Node::new(&dovetail()?)?, new_node(&dovetail()?)?] {
+        std::fs::write(node.dir().join("appendonly.aof"), &log)?;
+        node.restart()?;
+        let mut client = node.client()?;
         client.expect("KEYS {a}*", "*1\r\n$6\r\n{a}new\r\n")?;
         client.expect("DBSIZE", ":2\r\n")?;
     }

@@ -1,13 +1,11 @@
 //! CLUSTER and its relatives reply as real nodes do. Each line is sent to a small cluster of both servers.
 
+use crate::rig::new_node;
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::Client;
-use dovetail_tests::client::Address;
-use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
-use dovetail_tests::process::{Launch, Server};
 use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::subject;
+use dovetail_tests::{Cluster, Launch, Node, eventually};
 use std::fmt::Write as _;
 
 /// What all servers reply alike. A line begins with the node: two primaries (0 and 1), and a replica of node 0 (2).
@@ -148,71 +146,35 @@ const VALKEY: &str = "
 
 /// Two primaries and a replica of the first one.
 struct Trio {
-    nodes: Vec<(Server, u16)>,
+    nodes: Vec<Node>,
     names: Vec<String>,
 }
 
 impl Trio {
     fn start(launch: &Launch) -> Result<Self> {
         let launch = quick_replication(launch.clone());
-        let nodes = (0..3).map(|_| crate::start(&launch));
-        let nodes: Vec<(Server, u16)> = nodes.collect::<Result<_>>()?;
-        let mut trio = Self {
-            nodes,
-            names: Vec::new(),
-        };
-        for index in 0..3 {
-            let name = trio.client(index)?.say("CLUSTER MYID")?.text();
-            trio.names.push(name);
-            let epoch = format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1);
-            trio.client(index)?.expect(&epoch, "+OK\r\n")?;
-        }
-        for (index, slots) in [(0, "0 8000"), (1, "8001 16383")] {
-            let add = format!("CLUSTER ADDSLOTSRANGE {slots}");
-            trio.client(index)?.expect(&add, "+OK\r\n")?;
-        }
-        for (server, bus_port) in &trio.nodes[1..] {
-            let meet = format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", server.port());
-            trio.client(0)?.expect(&meet, "+OK\r\n")?;
-        }
-        let replicate = format!("CLUSTER REPLICATE {}", trio.names[0]);
-        until("the replica knows its primary", || {
-            let reply = trio.client(2)?.say(&replicate)?;
-            Ok((reply.encode() == b"+OK\r\n").then_some(()))
-        })?;
-        trio.fill()?;
-        Ok(trio)
-    }
+        let nodes = (0..3).map(|_| new_node(&launch)).collect::<Result<_>>()?;
+        let cluster = Cluster::of(nodes, &[0..=8000, 8001..=16383])?;
+        cluster.replicate(2, 0)?;
+        let nodes = cluster.nodes;
+        let names: Vec<String> = nodes.iter().map(Node::id).collect::<Result<_>>()?;
+        nodes[0].run("SET b 1")?;
+        nodes[0].run("RPUSH {b}l 2 1")?;
 
-    /// Stores some keys, and waits until all nodes have heard of everything.
-    fn fill(&self) -> Result<()> {
-        until("the first node serves keys", || {
-            let reply = self.client(0)?.say("SET b 1")?;
-            Ok((reply.encode() == b"+OK\r\n").then_some(()))
-        })?;
-        self.client(0)?.expect("RPUSH {b}l 2 1", ":2\r\n")?;
-        until("all nodes agree", || {
-            for index in 0..3 {
-                let nodes = self.client(index)?.say("CLUSTER NODES")?.text();
-                let slots = self.client(index)?.say("CLUSTER SLOTS")?.to_string();
-                let info = self.client(index)?.say("CLUSTER INFO")?.text();
-                let is_complete = nodes.lines().count() == 3
-                    && nodes.contains("slave")
-                    && !nodes.contains("disconnected")
-                    && !nodes.contains(" :")
-                    && slots.contains(&self.names[2])
-                    && info.contains("cluster_state:ok");
-                if !is_complete {
-                    return Ok(None);
-                }
+        // Addresses, links and the offset of the replica also show in the replies.
+        eventually(&nodes, || {
+            for node in &nodes {
+                let view = node.run("CLUSTER NODES")?.text();
+                ensure!(
+                    !view.contains("disconnected") && !view.contains(" :"),
+                    "{view}"
+                );
+                let slots = node.run("CLUSTER SLOTS")?.to_string();
+                ensure!(slots.contains(&names[2]), "{slots}");
             }
-            Ok(Some(()))
-        })
-    }
-
-    fn client(&self, index: usize) -> Result<Client> {
-        let port = self.nodes[index].0.port();
-        Client::connect(&Address::local(port))
+            Ok(())
+        })?;
+        Ok(Self { nodes, names })
     }
 
     /// Sends a line of the tables. The reply has the same names and ports for all servers.
@@ -222,7 +184,7 @@ impl Trio {
         for (index, name) in self.names.iter().enumerate() {
             words = words.replace(&format!("${index}"), name);
         }
-        let reply = self.client(index.parse()?)?.say(&words)?;
+        let reply = self.nodes[index.parse::<usize>()?].client()?.say(&words)?;
         let mut text = if words.ends_with("NODES") {
             without_times(&reply.text())?
         } else {
@@ -242,9 +204,9 @@ impl Trio {
         for (index, name) in self.names.iter().enumerate() {
             text = text.replace(name, &format!("${index}"));
         }
-        for (index, (server, bus_port)) in self.nodes.iter().enumerate() {
-            text = text.replace(&server.port().to_string(), &format!("port{index}"));
-            text = text.replace(&bus_port.to_string(), &format!("bus{index}"));
+        for (index, node) in self.nodes.iter().enumerate() {
+            text = text.replace(&node.port().to_string(), &format!("port{index}"));
+            text = text.replace(&node.bus_port()?.to_string(), &format!("bus{index}"));
         }
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();

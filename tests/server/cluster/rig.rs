@@ -2,13 +2,11 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_base::hash_slot::slot_of;
-use dovetail_tests::Client;
-use dovetail_tests::client::Address;
-use dovetail_tests::deadline::until;
+use dovetail_tests::node::logs;
 use dovetail_tests::oracle::redis7_program;
-use dovetail_tests::process::{Launch, Server, TempDir, free_port};
-use dovetail_tests::value::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use dovetail_tests::{Address, Client, Launch, Node, Value, eventually, until};
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -19,122 +17,55 @@ pub(crate) const NODE_TIMEOUT_MS: u64 = 2_000;
 /// After this time, a failover that an operator has asked for has failed.
 const ATTEMPT: Duration = Duration::from_secs(6);
 
-/// A launch of a node with this port for the cluster bus.
-pub(crate) fn as_node(launch: &Launch, bus_port: u16) -> Launch {
-    let launch = launch.clone().option("cluster-enabled", "yes");
-    let launch = launch.option("cluster-port", &bus_port.to_string());
-    launch.option("cluster-node-timeout", &NODE_TIMEOUT_MS.to_string())
+/// A node in cluster mode that does not run yet.
+pub(crate) fn new_node(launch: &Launch) -> Result<Node> {
+    let mut node = Node::new(launch)?;
+    node.enable_cluster()?;
+    node.set_option("cluster-node-timeout", &NODE_TIMEOUT_MS.to_string());
+    Ok(node)
 }
 
-/// A node, and how to start it again.
-#[derive(Debug)]
-pub(crate) struct Member {
-    launch: Launch,
-    pub(crate) port: u16,
-    bus_port: u16,
-    server: Option<Server>,
-    /// While it does not run.
-    folder: Option<TempDir>,
-    is_frozen: bool,
+/// Starts a node that knows no other.
+pub(crate) fn start_node(launch: &Launch) -> Result<Node> {
+    let mut node = new_node(launch)?;
+    node.restart()?;
+    Ok(node)
 }
 
-impl Member {
-    fn start(launch: &Launch) -> Result<Self> {
-        let bus_port = free_port()?;
-        let launch = as_node(launch, bus_port);
-        let server = launch.start()?;
-        Ok(Self {
-            launch,
-            port: server.port(),
-            bus_port,
-            server: Some(server),
-            folder: None,
-            is_frozen: false,
-        })
-    }
-
-    pub(crate) fn server(&self) -> Result<&Server> {
-        self.server.as_ref().context("the node runs")
-    }
-
-    pub(crate) fn client(&self) -> Result<Client> {
-        self.server()?.client()
-    }
-
-    /// Sends a command, and fails if the reply is an error.
-    pub(crate) fn say(&self, words: &str) -> Result<String> {
-        let reply = self.client()?.say(words)?;
-        ensure!(!reply.is_error(), "{words}: {reply}");
-        Ok(reply.text())
-    }
-
-    pub(crate) fn id(&self) -> Result<String> {
-        self.say("CLUSTER MYID")
-    }
-
-    /// Ends the process with SIGKILL.
-    pub(crate) fn kill(&mut self) -> Result<()> {
-        let server = self.server.take().context("the node runs")?;
-        self.folder = Some(server.into_dir());
-        Ok(())
-    }
-
-    /// Ends the process with SIGTERM.
-    pub(crate) fn stop(&mut self) -> Result<()> {
-        let mut server = self.server.take().context("the node runs")?;
-        server.signal("TERM")?;
-        let code = server.wait_exit()?;
-        ensure!(code == 0, "exit code {code}: {}", server.log());
-        self.folder = Some(server.into_dir());
-        Ok(())
-    }
-
-    /// Makes the process stand still, as in a paused virtual machine.
-    pub(crate) fn freeze(&mut self) -> Result<()> {
-        self.server()?.signal("STOP")?;
-        self.is_frozen = true;
-        Ok(())
-    }
-
-    /// The frozen process goes on.
-    pub(crate) fn wake(&mut self) -> Result<()> {
-        self.is_frozen = false;
-        self.server()?.signal("CONT")
-    }
-
-    /// Starts the node again at its place.
-    pub(crate) fn restart(&mut self) -> Result<()> {
-        let folder = self.folder.take().context("the node does not run")?;
-        let mut server = self.launch.spawn_in(folder, self.port)?;
-        server.wait_ready()?;
-        self.server = Some(server);
-        Ok(())
-    }
-
-    /// Restarts the node as another program, with the same files.
-    pub(crate) fn restart_as(&mut self, launch: &Launch) -> Result<()> {
-        self.launch = as_node(launch, self.bus_port);
-        self.restart()
-    }
-}
-
-/// Some nodes.
+/// The kit's cluster, and the tool with which an operator would make and change it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub(crate) members: Vec<Member>,
-    /// The program that makes and changes the cluster: `redis-cli` or `valkey-cli`.
+    group: dovetail_tests::Cluster,
+    /// `redis-cli` or `valkey-cli`.
     tool: PathBuf,
+}
+
+impl Deref for Cluster {
+    type Target = dovetail_tests::Cluster;
+
+    fn deref(&self) -> &Self::Target {
+        &self.group
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.group
+    }
 }
 
 impl Cluster {
     /// Starts a node for each launch, and makes a cluster of them. The first ones become primaries.
     pub(crate) fn create(launches: &[Launch], replicas: usize) -> Result<Self> {
-        let members = launches.iter().map(Member::start).collect::<Result<_>>()?;
+        let nodes = launches.iter().map(start_node).collect::<Result<_>>()?;
         let tool = launches.iter().find_map(Launch::command_line_client);
         let tool = tool.map_or_else(|| redis7_program("redis-cli"), Ok)?;
-        let cluster = Self { members, tool };
+        let cluster = Self {
+            group: dovetail_tests::Cluster { nodes },
+            tool,
+        };
         let count = replicas.to_string();
-        let addresses = cluster.members.iter().map(|it| address(it.port));
+        let addresses = cluster.nodes.iter().map(|it| address(it.port()));
         let mut words = vec!["create".to_owned()];
         words.extend(addresses);
         words.extend(["--cluster-replicas", &count, "--cluster-yes"].map(str::to_owned));
@@ -153,54 +84,51 @@ impl Cluster {
             .output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if !output.status.success() {
-            let logs = self.running().map(|it| tail_of(it.server().ok()));
-            let logs: Vec<String> = logs.collect();
             bail!(
                 "{} --cluster {words:?} ended with {}:\n{text}\n{}",
                 self.tool.display(),
                 output.status,
-                logs.join("\n")
+                logs(&self.nodes)
             );
         }
         Ok(text)
     }
 
     /// The nodes that run.
-    pub(crate) fn running(&self) -> impl Iterator<Item = &Member> {
-        let runs = |it: &&Member| it.server.is_some() && !it.is_frozen;
-        self.members.iter().filter(runs)
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.is_running())
     }
 
     /// Starts another node, and adds it with `redis-cli --cluster add-node`: as a replica of the node `primary`, or as an
     /// empty primary. Returns its index.
     pub(crate) fn add(&mut self, launch: &Launch, primary: Option<usize>) -> Result<usize> {
-        let member = Member::start(launch)?;
-        let new = address(member.port);
-        let old = address(self.members[0].port);
+        let member = start_node(launch)?;
+        let new = address(member.port());
+        let old = address(self.nodes[0].port());
         let mut words = vec!["add-node", &new, &old];
-        let id = primary.map(|it| self.members[it].id()).transpose()?;
+        let id = primary.map(|it| self.nodes[it].id()).transpose()?;
         if let Some(id) = &id {
             words.extend(["--cluster-slave", "--cluster-master-id", id]);
         }
         self.tool(&words)?;
-        self.members.push(member);
+        self.nodes.push(member);
         self.await_health()?;
-        Ok(self.members.len() - 1)
+        Ok(self.nodes.len() - 1)
     }
 
     /// Removes a node without slots with `redis-cli --cluster del-node`, and ends it.
     pub(crate) fn remove(&mut self, node: usize) -> Result<()> {
-        let id = self.members[node].id()?;
-        self.tool(&["del-node", &address(self.members[0].port), &id])?;
-        self.members.remove(node).kill()
+        let id = self.nodes[node].id()?;
+        self.tool(&["del-node", &address(self.nodes[0].port()), &id])?;
+        self.nodes.remove(node).kill()
     }
 
     /// Moves slots with `redis-cli --cluster reshard`, which needs nodes that agree.
     pub(crate) fn reshard(&self, slots: u16, from: usize, to: usize) -> Result<()> {
-        self.await_agreement()?;
-        let from = &self.members[from];
-        let to = &self.members[to];
-        let seed = address(to.port);
+        eventually(&self.nodes, || self.check_agreement())?;
+        let from = &self.nodes[from];
+        let to = &self.nodes[to];
+        let seed = address(to.port());
         let slots = slots.to_string();
         let from = from.id()?;
         let to = to.id()?;
@@ -210,84 +138,68 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all running nodes name the same owners of all slots.
-    fn await_agreement(&self) -> Result<()> {
-        until("all nodes agree", || {
-            let nodes = self.running().map(|member| member.say("CLUSTER NODES"));
-            let owners = nodes.map(|nodes| Ok(owned_slots(&nodes?)));
-            let owners = owners.collect::<Result<BTreeSet<_>>>()?;
-            Ok((owners.len() == 1).then_some(()))
+    /// Waits until all running nodes say that a slot belongs to the node `owner`.
+    pub(crate) fn await_owner(&self, slot: u16, owner: usize) -> Result<()> {
+        let port = Some(self.nodes[owner].port());
+        self.await_state(|| {
+            for node in self.running() {
+                let named = port_of_slot(&mut node.client()?, slot)?;
+                ensure!(
+                    named == port,
+                    "slot {slot} belongs to port {named:?}, not {port:?}"
+                );
+            }
+            Ok(())
         })
     }
 
-    /// Waits until all running nodes say that a slot belongs to the node `owner`.
-    pub(crate) fn await_owner(&self, slot: u16, owner: usize) -> Result<()> {
-        let port = Some(self.members[owner].port);
-        let done = until(&format!("slot {slot} belongs to node {owner}"), || {
-            for member in self.running() {
-                if port_of_slot(&mut member.client()?, slot)? != port {
-                    return Ok(None);
-                }
-            }
-            Ok(Some(()))
-        });
-        done.with_context(|| self.states())
-    }
-
-    /// What the running nodes say about the cluster, and the ends of their logs.
-    pub(crate) fn states(&self) -> String {
-        let states = self.running().map(|it| {
-            let nodes = it.say("CLUSTER NODES").unwrap_or_default();
-            format!("{}:\n{nodes}\n{}", it.port, tail_of(it.server().ok()))
-        });
-        states.collect::<Vec<_>>().join("\n")
-    }
-
-    /// Waits until all running nodes serve clients, and have the data of their primary.
+    /// Waits until all running nodes serve clients, and have the data of their primary. They need not agree on all roles yet.
     pub(crate) fn await_health(&self) -> Result<()> {
-        let done = until(
-            "all nodes serve clients, and replicas have their data",
-            || {
-                for member in self.running() {
-                    let info = member.say("CLUSTER INFO")?;
-                    let replication = member.say("INFO replication")?;
-                    let is_ok = info.contains("cluster_state:ok");
-                    if !is_ok || replication.contains("master_link_status:down") {
-                        return Ok(None);
-                    }
-                }
-                Ok(Some(()))
-            },
-        );
-        done.with_context(|| self.states())
+        self.await_state(|| self.check_service())
+    }
+
+    fn await_state<T>(&self, check: impl FnMut() -> Result<T>) -> Result<T> {
+        eventually(&self.nodes, check).with_context(|| self.views())
+    }
+
+    /// What the running nodes say about the cluster, and the ends of all logs.
+    pub(crate) fn states(&self) -> String {
+        self.views() + &logs(&self.nodes)
+    }
+
+    fn views(&self) -> String {
+        let view = |node: &Node| match node.run("CLUSTER NODES") {
+            Ok(view) => format!("{}:\n{}\n", node.port(), view.text()),
+            Err(error) => format!("{}: {error:#}\n", node.port()),
+        };
+        self.running().map(view).collect()
     }
 
     /// The index of a running replica of a node.
     pub(crate) fn replica_of(&self, primary: usize) -> Result<usize> {
-        let port = self.members[primary].port;
-        let follows = format!("master_port:{port}\r\n");
+        let primary = &self.nodes[primary];
         // A primary that was replaced a moment ago may not follow the new one yet.
-        until(&format!("a node follows the one at port {port}"), || {
-            for (index, member) in self.members.iter().enumerate() {
-                if member.server.is_some() && member.say("INFO replication")?.contains(&follows) {
-                    return Ok(Some(index));
+        self.await_state(|| {
+            for (index, node) in self.nodes.iter().enumerate() {
+                if node.is_running() && follows(node, primary)? {
+                    return Ok(index);
                 }
             }
-            Ok(None)
+            bail!("no node follows the one at port {}", primary.port())
         })
     }
 
     /// The index of the node that owns a slot, as the first one sees it.
     pub(crate) fn owner_of(&self, slot: u16) -> Result<usize> {
-        let port = port_of_slot(&mut self.members[0].client()?, slot)?;
-        let found = self.members.iter().position(|it| Some(it.port) == port);
+        let port = port_of_slot(&mut self.nodes[0].client()?, slot)?;
+        let found = self.nodes.iter().position(|it| Some(it.port()) == port);
         found.with_context(|| format!("slot {slot} belongs to port {port:?}"))
     }
 
     /// A slot of a node; `None` if it is a replica.
     pub(crate) fn slot_of(&self, index: usize) -> Result<Option<u16>> {
-        let member = &self.members[index];
-        let nodes = member.say("CLUSTER NODES")?;
+        let member = &self.nodes[index];
+        let nodes = member.run("CLUSTER NODES")?.text();
         let own = nodes.lines().find(|line| line.contains("myself,master"));
         let slots = own.and_then(|line| line.split(' ').nth(8));
         let first = slots.and_then(|slots| slots.split('-').next()?.parse().ok());
@@ -301,11 +213,11 @@ impl Cluster {
         until("the replica has taken over", || {
             // Redis votes only once for the same shard within two node timeouts, so an attempt can fail.
             if Instant::now() >= next_request {
-                self.members[replica].say("CLUSTER FAILOVER")?;
+                self.nodes[replica].run("CLUSTER FAILOVER")?;
                 next_request = Instant::now() + ATTEMPT;
             }
-            let role = self.members[replica].say("INFO replication")?;
-            Ok(role.contains("role:master").then_some(()))
+            let info = self.nodes[replica].info()?;
+            Ok((info.text("role")? == "master").then_some(()))
         })?;
         self.await_owner(slot, replica)?;
         self.await_health()?;
@@ -315,7 +227,7 @@ impl Cluster {
     /// A client that follows the redirections of the cluster.
     pub(crate) fn client(&self) -> ClusterClient {
         ClusterClient {
-            seeds: self.members.iter().map(|it| it.port).collect(),
+            seeds: self.nodes.iter().map(|it| it.port()).collect(),
             links: BTreeMap::new(),
             owners: BTreeMap::new(),
             first: 0,
@@ -323,20 +235,10 @@ impl Cluster {
     }
 }
 
-fn tail_of(server: Option<&Server>) -> String {
-    server.map_or_else(String::new, |it| dovetail_tests::process::tail(&it.log()))
-}
-
-/// Of CLUSTER NODES: the names of the primaries with their slots.
-fn owned_slots(nodes: &str) -> BTreeSet<String> {
-    let owners = nodes.lines().filter_map(|line| {
-        let words: Vec<&str> = line.split(' ').collect();
-        // A node shows only its own open slots, such as `[5-<-id]`.
-        let slots = words.iter().skip(8).filter(|slot| !slot.starts_with('['));
-        let slots: Vec<&str> = slots.copied().collect();
-        (!slots.is_empty()).then(|| format!("{} {}", words[0], slots.join(" ")))
-    });
-    owners.collect()
+/// Whether `node` takes `primary` for its primary. It need not have a link.
+pub(crate) fn follows(node: &Node, primary: &Node) -> Result<bool> {
+    let info = node.client()?.info_of("replication")?;
+    Ok(info.text("role")? == "slave" && info.parse::<u16>("master_port")? == primary.port())
 }
 
 /// The address of a node, as the tools take it.

@@ -1,10 +1,11 @@
 //! Any node searches the documents of all shards, while slots move and primaries fail.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::Cluster;
 use anyhow::{Result, ensure};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
+use dovetail_tests::Node;
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
 use dovetail_tests::process::free_port;
@@ -56,7 +57,7 @@ pub(crate) fn fill(mut write: impl FnMut(&[&str]) -> Result<Value>) -> Result<()
 
 /// Defines the index through the first node, and writes the documents.
 fn prepare(cluster: &Cluster) -> Result<()> {
-    cluster.members[0].say(CREATE)?;
+    cluster.nodes[0].run(CREATE)?;
     let mut client = cluster.client();
     fill(|words| client.call(words))?;
     await_all(cluster)
@@ -83,14 +84,14 @@ fn is_whole(reply: &Value) -> Result<bool> {
     Ok(!reply.is_error())
 }
 
-fn finds_all(member: &Member) -> Result<bool> {
+fn finds_all(member: &Node) -> Result<bool> {
     is_whole(&member.client()?.say(ALL)?)
 }
 
 /// Waits until each running node finds all documents. Until then, it must answer with errors.
 pub(crate) fn await_all(cluster: &Cluster) -> Result<()> {
     for member in cluster.running() {
-        let what = format!("the node at port {} finds all documents", member.port);
+        let what = format!("the node at port {} finds all documents", member.port());
         until(&what, || Ok(finds_all(member)?.then_some(())))?;
     }
     Ok(())
@@ -99,7 +100,7 @@ pub(crate) fn await_all(cluster: &Cluster) -> Result<()> {
 #[test]
 fn the_shards_accept_the_search_timeout_of_their_coordinator() -> Result<()> {
     let cluster = three_shards()?;
-    let mut client = cluster.members[0].client()?;
+    let mut client = cluster.nodes[0].client()?;
     let hybrid = "FT.HYBRID idx SEARCH odd VSIM @v !!";
 
     client.expect("CONFIG SET search-timeout 600000", "+OK\r\n")?;
@@ -121,7 +122,7 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
     let mut client = single.client()?;
     client.expect(CREATE, "+OK\r\n")?;
     fill(|words| client.call(words))?;
-    for member in &cluster.members {
+    for member in &cluster.nodes {
         let resp3 = (single.client_resp3()?, member.server()?.client_resp3()?);
         for (mut one, mut node) in [(single.client()?, member.client()?), resp3] {
             for (place, text) in QUERIES.iter().enumerate() {
@@ -139,12 +140,12 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
 #[test]
 fn all_shards_search_the_index_that_a_name_means_on_the_coordinator() -> Result<()> {
     let cluster = three_shards()?;
-    let first = &cluster.members[0];
-    let second = &cluster.members[1];
+    let first = &cluster.nodes[0];
+    let second = &cluster.nodes[1];
     let count = "FT.SEARCH nick * LIMIT 0 0";
-    first.say("FT.CREATE other PREFIX 1 other: SCHEMA t TEXT")?;
-    first.say("FT.ALIASADD nick idx")?;
-    first.say("FT._SHARDADD FT.ALIASUPDATE nick other")?;
+    first.run("FT.CREATE other PREFIX 1 other: SCHEMA t TEXT")?;
+    first.run("FT.ALIASADD nick idx")?;
+    first.run("FT._SHARDADD FT.ALIASUPDATE nick other")?;
     first.client()?.expect(count, "*1\r\n:0\r\n")?;
     second.client()?.expect(count, "*1\r\n:90\r\n")?;
     Ok(())
@@ -153,8 +154,8 @@ fn all_shards_search_the_index_that_a_name_means_on_the_coordinator() -> Result<
 #[test]
 fn nodes_that_all_coordinate_at_once_answer_in_order_and_reuse_their_connections() -> Result<()> {
     let cluster = three_shards()?;
-    let members = cluster.members.iter().cycle().take(12);
-    let mut clients = members.map(Member::client).collect::<Result<Vec<_>>>()?;
+    let members = cluster.nodes.iter().cycle().take(12);
+    let mut clients = members.map(Node::client).collect::<Result<Vec<_>>>()?;
     for client in &mut clients {
         client.send_raw(format!("{ALL}\r\nPING\r\n").repeat(20).as_bytes())?;
     }
@@ -165,33 +166,33 @@ fn nodes_that_all_coordinate_at_once_answer_in_order_and_reuse_their_connections
             ensure!(is_whole(&pair[0])? && pair[1].text() == "PONG", "{pair:?}");
         }
     }
-    let list = cluster.members[0].say("CLIENT LIST")?;
+    let list = cluster.nodes[0].run("CLIENT LIST")?.text();
     ensure!(list.lines().count() < 30, "{list}");
-    cluster.members[0].say("CLIENT KILL TYPE normal")?;
-    ensure!(finds_all(&cluster.members[1])?);
+    cluster.nodes[0].run("CLIENT KILL TYPE normal")?;
+    ensure!(finds_all(&cluster.nodes[1])?);
     Ok(())
 }
 
 #[test]
 fn an_index_outlives_a_restart_and_a_failover_and_a_dead_shard_is_an_error() -> Result<()> {
     let mut cluster = three_shards()?;
-    cluster.members[1].kill()?;
-    ensure!(!finds_all(&cluster.members[0])?);
-    cluster.members[1].restart()?;
+    cluster.nodes[1].kill()?;
+    ensure!(!finds_all(&cluster.nodes[0])?);
+    cluster.nodes[1].restart()?;
     await_all(&cluster)?;
 
     let replica = cluster.add(&dovetail()?, Some(SOURCE))?;
-    let id = cluster.members[replica].id()?;
+    let id = cluster.nodes[replica].id()?;
     until("the voters know the replica", || {
-        let primary = cluster.members[SOURCE].id()?;
+        let primary = cluster.nodes[SOURCE].id()?;
         let mut are_known = true;
-        for member in &cluster.members {
+        for member in &cluster.nodes {
             let replicas = member.client()?.call(&["CLUSTER", "REPLICAS", &primary])?;
             are_known &= replicas.to_string().contains(&id);
         }
         Ok(are_known.then_some(()))
     })?;
-    cluster.members[SOURCE].kill()?;
+    cluster.nodes[SOURCE].kill()?;
     await_all(&cluster)?;
     cluster.await_owner(SLOT, replica)
 }
@@ -201,7 +202,7 @@ fn a_shard_that_has_loaded_its_data_answers_only_when_all_are_indexed() -> Resul
     const MANY: i64 = 20_000;
     let cluster = three_shards()?;
     let fill = "for n = 1, ARGV[1] do redis.call('HSET', KEYS[1] .. n, 'colour', 'grey') end";
-    let mut client = cluster.members[SOURCE].client()?;
+    let mut client = cluster.nodes[SOURCE].client()?;
     client.call(&["EVAL", fill, "1", "doc:{a}:", &MANY.to_string()])?;
     // A load begins the scan anew, and the next request follows at once.
     let count = "FT.SEARCH idx @colour:{grey} LIMIT 0 0";
@@ -219,16 +220,16 @@ fn a_shard_that_has_loaded_its_data_answers_only_when_all_are_indexed() -> Resul
 #[test]
 fn a_search_fails_when_the_bus_gives_up_on_a_silent_shard() -> Result<()> {
     let mut cluster = three_shards()?;
-    cluster.members[1].freeze()?;
-    let mut waiting = cluster.members[0].client()?;
-    let mut killed = cluster.members[0].client()?;
+    cluster.nodes[1].pause()?;
+    let mut waiting = cluster.nodes[0].client()?;
+    let mut killed = cluster.nodes[0].client()?;
     let id = killed.say("CLIENT ID")?.integer().unwrap_or_default();
     for client in [&mut killed, &mut waiting] {
         client.send_raw(format!("{ALL}\r\n").as_bytes())?;
     }
-    cluster.members[0].say(&format!("CLIENT KILL ID {id}"))?;
+    cluster.nodes[0].run(&format!("CLIENT KILL ID {id}"))?;
     ensure!(!is_whole(&waiting.read()?)?);
-    cluster.members[1].wake()?;
+    cluster.nodes[1].resume()?;
     await_all(&cluster)
 }
 
@@ -236,15 +237,15 @@ fn a_search_fails_when_the_bus_gives_up_on_a_silent_shard() -> Result<()> {
 fn each_document_is_found_once_while_whole_slots_move_to_a_new_node() -> Result<()> {
     let mut cluster = three_shards()?;
     let new = cluster.add(&dovetail()?, None)?;
-    let target = cluster.members[new].id()?;
+    let target = cluster.nodes[new].id()?;
     // The second move goes to a node that is a shard already.
     for (range, slot) in [("11000 14999", 11_000), ("15000 15999", SLOT)] {
         let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {range} NODE {target}");
         until("the source knows the new node", || {
-            Ok(cluster.members[SOURCE].say(&request).ok())
+            Ok(cluster.nodes[SOURCE].run(&request).ok())
         })?;
         until("the slots have moved", || {
-            for member in &cluster.members {
+            for member in &cluster.nodes {
                 finds_all(member)?;
             }
             Ok((cluster.owner_of(slot)? == new).then_some(()))
@@ -258,29 +259,29 @@ fn each_document_is_found_once_while_whole_slots_move_to_a_new_node() -> Result<
 fn each_document_is_found_once_while_slots_move_key_by_key_to_a_new_node() -> Result<()> {
     let mut cluster = three_shards()?;
     let new = cluster.add(&dovetail()?, None)?;
-    let source = &cluster.members[SOURCE];
-    let target = &cluster.members[new];
+    let source = &cluster.nodes[SOURCE];
+    let target = &cluster.nodes[new];
     let from = source.id()?;
     let to = target.id()?;
     let mut others = (0..DOCUMENTS).map(|number| slot_of(name_of(number).as_bytes()));
     let first = others.find(|slot| *slot > 11_000 && *slot != SLOT);
     for slot in [first.unwrap_or_default(), SLOT] {
-        target.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
+        target.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"))?;
         until("the source knows the new node", || {
             let request = format!("CLUSTER SETSLOT {slot} MIGRATING {to}");
-            Ok(source.say(&request).ok())
+            Ok(source.run(&request).ok())
         })?;
         let mut client = source.client()?;
         let list = format!("CLUSTER GETKEYSINSLOT {slot} 1000");
         for key in client.say(&list)?.items().unwrap_or_default() {
-            let port = target.port;
+            let port = target.port();
             let key = key.text();
-            source.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 20000"))?;
+            source.run(&format!("MIGRATE 127.0.0.1 {port} {key} 0 20000"))?;
         }
         // The source refuses while the slot is open, also if the target is a shard already.
-        ensure!(!finds_all(&cluster.members[0])?);
+        ensure!(!finds_all(&cluster.nodes[0])?);
         for member in [target, source] {
-            member.say(&format!("CLUSTER SETSLOT {slot} NODE {to}"))?;
+            member.run(&format!("CLUSTER SETSLOT {slot} NODE {to}"))?;
         }
         await_all(&cluster)?;
     }
@@ -297,20 +298,20 @@ fn nodes_log_in_to_each_other_with_tls_and_the_present_password() -> Result<()> 
     };
     let cluster = Cluster::create(&[protected()?, protected()?, protected()?], 0)?;
     prepare(&cluster)?;
-    for member in &cluster.members {
-        member.say("ACL SETUSER node on >secret +@all ~* &*")?;
-        member.say("ACL SETUSER default -ft._shard")?;
+    for member in &cluster.nodes {
+        member.run("ACL SETUSER node on >secret +@all ~* &*")?;
+        member.run("ACL SETUSER default -ft._shard")?;
     }
-    let first = &cluster.members[0];
+    let first = &cluster.nodes[0];
     ensure!(!finds_all(first)?);
-    first.say("CONFIG SET masteruser node masterauth secret")?;
+    first.run("CONFIG SET masteruser node masterauth secret")?;
     ensure!(finds_all(first)?);
-    first.say("CONFIG SET masterauth wrong")?;
+    first.run("CONFIG SET masterauth wrong")?;
     let reply = first.client()?.say(ALL)?;
     ensure!(reply.text().contains("WRONGPASS"), "{reply}");
-    cluster.members[1].say("CLIENT KILL TYPE normal")?;
-    cluster.members[1].say("CONFIG SET requirepass secret")?;
-    let reply = cluster.members[2].client()?.say("FT._LIST")?;
+    cluster.nodes[1].run("CLIENT KILL TYPE normal")?;
+    cluster.nodes[1].run("CONFIG SET requirepass secret")?;
+    let reply = cluster.nodes[2].client()?.say("FT._LIST")?;
     ensure!(reply.text().contains("set masterauth"), "{reply}");
     Ok(())
 }

@@ -54,7 +54,7 @@ fn definitions_change_as_on_a_single_server() -> Result<()> {
     let mut one = single.client_resp3()?;
     one.expect(CREATE, OK)?;
     fill(|words| one.call(words))?;
-    for (text, member) in COMMANDS.iter().zip(cluster.members.iter().cycle()) {
+    for (text, member) in COMMANDS.iter().zip(cluster.nodes.iter().cycle()) {
         let found = query(&mut member.server()?.client_resp3()?, text)?;
         let expected = query(&mut one, text)?;
         ensure!(found == expected, "{text}:\n{found}\nand not\n{expected}");
@@ -66,12 +66,12 @@ fn definitions_change_as_on_a_single_server() -> Result<()> {
 fn a_drop_with_documents_takes_several_slices_on_the_coordinator() -> Result<()> {
     let cluster = three_shards()?;
     // The last node owns the slot of the tag `a`.
-    let mut client = cluster.members[2].client()?;
+    let mut client = cluster.nodes[2].client()?;
     for number in 0..1000 {
         client.call(&["HSET", &format!("doc:{{a}}more{number}"), "n", "1"])?;
     }
     client.expect("FT.DROPINDEX idx DD", OK)?;
-    for member in &cluster.members {
+    for member in &cluster.nodes {
         member.client()?.expect("DBSIZE", ":0\r\n")?;
     }
     Ok(())
@@ -80,10 +80,10 @@ fn a_drop_with_documents_takes_several_slices_on_the_coordinator() -> Result<()>
 #[test]
 fn a_change_that_a_shard_has_refused_is_completed_later() -> Result<()> {
     let cluster = three_shards()?;
-    let mut client = cluster.members[0].client()?;
-    let full = &cluster.members[1];
+    let mut client = cluster.nodes[0].client()?;
+    let full = &cluster.nodes[1];
     let alter = "FT.ALTER idx SCHEMA ADD n AS twin NUMERIC";
-    full.say("CONFIG SET maxmemory 1")?;
+    full.run("CONFIG SET maxmemory 1")?;
     for command in [alter, "FT.CREATE new SCHEMA t TEXT", "FT.ALIASADD nick idx"] {
         let reply = client.say(command)?.to_string();
         ensure!(
@@ -91,7 +91,7 @@ fn a_change_that_a_shard_has_refused_is_completed_later() -> Result<()> {
             "{reply}"
         );
     }
-    full.say("CONFIG SET maxmemory 0")?;
+    full.run("CONFIG SET maxmemory 0")?;
     let missing = full.client()?.say("FT.SYNDUMP new")?;
     ensure!(missing.is_error(), "{missing}");
     client.expect(alter, OK)?;
@@ -108,9 +108,9 @@ fn a_change_that_a_shard_has_refused_is_completed_later() -> Result<()> {
 #[test]
 fn a_query_does_not_undo_a_drop() -> Result<()> {
     let cluster = three_shards()?;
-    let mut client = cluster.members[0].client()?;
+    let mut client = cluster.nodes[0].client()?;
     client.expect("FT._SHARDDEL FT.DROPINDEX idx", OK)?;
-    for member in &cluster.members {
+    for member in &cluster.nodes {
         let reply = member.client()?.say("FT.SEARCH idx *")?;
         ensure!(reply.to_string().contains("no such index"), "{reply}");
     }
@@ -124,15 +124,15 @@ fn a_query_does_not_undo_a_drop() -> Result<()> {
 fn a_replica_gets_the_changes_and_copies_of_its_primary() -> Result<()> {
     let mut cluster = three_shards()?;
     let replica = cluster.add(&dovetail()?, Some(1))?;
-    let mut client = cluster.members[0].client()?;
+    let mut client = cluster.nodes[0].client()?;
     for name in ["first", "second"] {
         client.expect(&format!("FT._SHARDADD FT.CREATE {name} SCHEMA t TAG"), OK)?;
     }
     // The primary takes one copy as a coordinator, and one as a shard.
-    cluster.members[1].say("FT.SEARCH first * LIMIT 0 0")?;
+    cluster.nodes[1].run("FT.SEARCH first * LIMIT 0 0")?;
     client.expect("FT.SEARCH second * LIMIT 0 0", "*1\r\n:90\r\n")?;
     client.expect("FT.ALIASADD nick idx", OK)?;
-    let mut follower = cluster.members[replica].client()?;
+    let mut follower = cluster.nodes[replica].client()?;
     for name in ["first", "second", "nick"] {
         until("the replica has the name", || {
             let reply = follower.call(&["FT.SYNDUMP", name])?;
@@ -145,18 +145,18 @@ fn a_replica_gets_the_changes_and_copies_of_its_primary() -> Result<()> {
 #[test]
 fn a_new_shard_gets_all_definitions_with_its_first_slots() -> Result<()> {
     let mut cluster = three_shards()?;
-    let mut client = cluster.members[0].client()?;
+    let mut client = cluster.nodes[0].client()?;
     client.expect("FT.ALIASADD nick idx", OK)?;
     client.expect("FT.DICTADD names oda", ":1\r\n")?;
     let damaged = client.say("FT._SHARDCOPY u1 u0")?;
     ensure!(damaged.is_error(), "{damaged}");
     for moves_whole_slots in [true, false] {
         let new = cluster.add(&dovetail()?, None)?;
-        let target = cluster.members[new].id()?;
+        let target = cluster.nodes[new].id()?;
         if moves_whole_slots {
             let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {target}");
             until("the source knows the new node", || {
-                Ok(cluster.members[0].say(&request).ok())
+                Ok(cluster.nodes[0].run(&request).ok())
             })?;
             cluster.await_owner(0, new)?;
         } else {
@@ -164,7 +164,7 @@ fn a_new_shard_gets_all_definitions_with_its_first_slots() -> Result<()> {
             cluster.reshard(2, 1, new)?;
         }
         // Both commands look at this node only, so they copy nothing.
-        let mut heir = cluster.members[new].client()?;
+        let mut heir = cluster.nodes[new].client()?;
         until("the new shard has the index and its alias", || {
             Ok((!heir.say("FT.SYNDUMP nick")?.is_error()).then_some(()))
         })?;
@@ -178,7 +178,7 @@ fn the_coordinator_checks_the_rights_of_its_user() -> Result<()> {
     let mut cluster = three_shards()?;
     let without_slots = cluster.add(&dovetail()?, None)?;
     await_all(&cluster)?;
-    for member in [&cluster.members[0], &cluster.members[without_slots]] {
+    for member in [&cluster.nodes[0], &cluster.nodes[without_slots]] {
         let mut client = member.client()?;
         client.expect("ACL SETUSER guest on nopass ~other:* +@all", OK)?;
         client.expect("AUTH guest any", OK)?;
@@ -209,15 +209,15 @@ fn ensure_refuses(client: &mut Client, command: &str, text: &str) -> Result<()> 
 #[test]
 fn each_shard_checks_the_rules_of_the_client_against_its_own_definition() -> Result<()> {
     let cluster = three_shards()?;
-    let [first, second, _] = &cluster.members[..] else {
+    let [first, second, _] = &cluster.nodes[..] else {
         unreachable!("there are three shards")
     };
-    first.say("FT._SHARDADD FT.CREATE two PREFIX 1 own: SCHEMA colour TAG")?;
-    second.say("FT._SHARDADD FT.CREATE two PREFIX 1 doc: SCHEMA colour TAG")?;
-    second.say("FT._SHARDADD FT.CREATE foreign PREFIX 1 doc: SCHEMA colour TAG")?;
+    first.run("FT._SHARDADD FT.CREATE two PREFIX 1 own: SCHEMA colour TAG")?;
+    second.run("FT._SHARDADD FT.CREATE two PREFIX 1 doc: SCHEMA colour TAG")?;
+    second.run("FT._SHARDADD FT.CREATE foreign PREFIX 1 doc: SCHEMA colour TAG")?;
     // Only the rules on the node of the client count.
-    second.say("ACL SETUSER guest on nopass ~* +@all")?;
-    first.say("ACL SETUSER guest on nopass ~own:* +@search +acl")?;
+    second.run("ACL SETUSER guest on nopass ~* +@all")?;
+    first.run("ACL SETUSER guest on nopass ~own:* +@search +acl")?;
     let guest = &mut first.client()?;
     let keys = second.client()?.say("DBSIZE")?;
     guest.expect("AUTH guest any", OK)?;
@@ -250,11 +250,11 @@ fn each_shard_checks_the_rules_of_the_client_against_its_own_definition() -> Res
 #[test]
 fn shards_with_different_definitions_give_an_error_until_they_agree() -> Result<()> {
     let cluster = three_shards()?;
-    let client = &mut cluster.members[0].client()?;
-    let second = &cluster.members[1];
+    let client = &mut cluster.nodes[0].client()?;
+    let second = &cluster.nodes[1];
     let other = "another definition";
     ensure_refuses(client, "FT._SHARDADD FT.CREATE idx SCHEMA t TAG", other)?;
-    second.say("FT._SHARDADD FT.SYNUPDATE idx group odd uneven")?;
+    second.run("FT._SHARDADD FT.SYNUPDATE idx group odd uneven")?;
     ensure_refuses(client, "FT.SEARCH idx uneven", other)?;
     client.expect("FT.SYNUPDATE idx group odd uneven", OK)?;
     await_all(&cluster)?;
@@ -262,7 +262,7 @@ fn shards_with_different_definitions_give_an_error_until_they_agree() -> Result<
     // A change by an alias concerns the same index on all shards.
     client.expect("FT.CREATE more PREFIX 1 more: SCHEMA t TAG", OK)?;
     client.expect("FT.ALIASADD nick more", OK)?;
-    second.say("FT._SHARDADD FT.ALIASUPDATE nick idx")?;
+    second.run("FT._SHARDADD FT.ALIASUPDATE nick idx")?;
     client.expect("FT.DROPINDEX nick DD", OK)?;
     client.expect("FT._LIST", "*1\r\n+idx\r\n")?;
     await_all(&cluster)
@@ -271,7 +271,7 @@ fn shards_with_different_definitions_give_an_error_until_they_agree() -> Result<
 #[test]
 fn a_transaction_cannot_wait_for_other_nodes() -> Result<()> {
     let cluster = three_shards()?;
-    let mut client = cluster.members[0].client()?;
+    let mut client = cluster.nodes[0].client()?;
     for command in ["FT.SEARCH idx *", "FT.DROPINDEX idx", "FT._LIST"] {
         client.expect("MULTI", OK)?;
         client.expect(command, "+QUEUED\r\n")?;

@@ -1,9 +1,10 @@
 //! Any node answers a query by label for the time series of all shards.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::Cluster;
 use anyhow::{Context, Result, ensure};
 use dovetail_base::hash_slot::slot_of;
+use dovetail_tests::Node;
 use dovetail_tests::deadline::until;
 use dovetail_tests::generate::words;
 use dovetail_tests::process::Launch;
@@ -66,7 +67,7 @@ fn three_shards_of(launch: Launch) -> Result<Cluster> {
 }
 
 /// Whether the node finds all series; false for an error. Any other result fails.
-fn finds_all(member: &Member) -> Result<bool> {
+fn finds_all(member: &Node) -> Result<bool> {
     let reply = member.client()?.say(ALL)?;
     let is_whole = reply.elements().len() == SERIES;
     ensure!(is_whole || reply.is_error(), "{reply}");
@@ -81,13 +82,13 @@ fn await_all(cluster: &Cluster) -> Result<()> {
 
 /// Moves some slots with series, and queries all nodes meanwhile.
 fn move_while_querying(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
-    let target = cluster.members[to].id()?;
+    let target = cluster.nodes[to].id()?;
     let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 11000 15999 NODE {target}");
     until("the migration begins", || {
-        Ok(cluster.members[from].say(&request).ok())
+        Ok(cluster.nodes[from].run(&request).ok())
     })?;
     until("the slots have moved", || {
-        for member in &cluster.members {
+        for member in &cluster.nodes {
             finds_all(member)?;
         }
         Ok((cluster.owner_of(11_000)? == to).then_some(()))
@@ -103,7 +104,7 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
     let single = dovetail()?.start()?;
     let mut client = single.client()?;
     fill(|words| client.call(words))?;
-    for member in &cluster.members {
+    for member in &cluster.nodes {
         let resp3 = (single.client_resp3()?, member.server()?.client_resp3()?);
         for (mut one, mut node) in [(single.client()?, member.client()?), resp3] {
             for (lines, fail) in QUERIES.split("\n\n").zip([false, true]) {
@@ -121,7 +122,7 @@ fn each_node_answers_as_a_single_server_does() -> Result<()> {
 #[test]
 fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
     let cluster = three_shards()?;
-    let (first, last) = (&cluster.members[0], &cluster.members[2]);
+    let (first, last) = (&cluster.nodes[0], &cluster.nodes[2]);
     let lines = ["SELECT 1", "TS.CREATE a LABELS kind heat"];
     last.client()?.pipeline(&lines.map(words))?;
     let mut client = first.client()?;
@@ -129,11 +130,11 @@ fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
     client.expect(ALL, "*1\r\n$1\r\na\r\n")?;
     client.expect("SELECT 0", "+OK\r\n")?;
 
-    first.say("ACL SETUSER ann on nopass +@all -psync ~s1*")?;
+    first.run("ACL SETUSER ann on nopass +@all -psync ~s1*")?;
     client.expect("AUTH ann x", "+OK\r\n")?;
     let refusal = client.say(ALL)?;
     ensure!(refusal.text().starts_with("NOPERM the filter"), "{refusal}");
-    first.say("ACL SETUSER ann ~s*")?;
+    first.run("ACL SETUSER ann ~s*")?;
     let found = client.say(ALL)?;
     ensure!(found.elements().len() == SERIES, "{found}");
     // The series `{s7}sum` is on another shard.
@@ -142,7 +143,7 @@ fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
     let direct = client.say("TS._SHARD 0 0 2 TS.QUERYINDEX kind=heat")?;
     ensure!(direct.text().starts_with("NOPERM"), "{direct}");
 
-    last.say("ACL SETUSER default resetkeys ~s1*")?;
+    last.run("ACL SETUSER default resetkeys ~s1*")?;
     let reply = first.client()?.say(ALL)?;
     ensure!(reply.text().contains("permission for all keys"), "{reply}");
     Ok(())
@@ -151,7 +152,7 @@ fn shards_use_the_database_and_the_acl_rules_of_the_client() -> Result<()> {
 #[test]
 fn a_caching_client_is_told_not_to_keep_the_series_of_another_shard() -> Result<()> {
     let cluster = three_shards()?;
-    let mut client = cluster.members[0].server()?.client_resp3()?;
+    let mut client = cluster.nodes[0].server()?.client_resp3()?;
     client.expect("CLIENT TRACKING ON", "+OK\r\n")?;
     ensure!(!client.say("TS.MGET FILTER kind=sum")?.is_error());
     let message = client.read()?.encode();
@@ -164,11 +165,11 @@ fn a_source_takes_no_samples_while_a_migration_separates_it_from_its_destination
     let cluster = three_shards()?;
     let slot = slot_of(b"s7");
     let owner = cluster.owner_of(slot)?;
-    let (from, to) = (&cluster.members[owner], &cluster.members[(owner + 1) % 3]);
-    to.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()?))?;
-    from.say(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id()?))?;
-    let port = to.server()?.port();
-    let migrate = |key: &str| from.say(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"));
+    let (from, to) = (&cluster.nodes[owner], &cluster.nodes[(owner + 1) % 3]);
+    to.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()?))?;
+    from.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id()?))?;
+    let port = to.port();
+    let migrate = |key: &str| from.run(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"));
 
     migrate("{s7}sum")?;
     for line in [
@@ -193,13 +194,13 @@ fn a_source_takes_no_samples_while_a_migration_separates_it_from_its_destination
 fn a_result_is_complete_or_an_error_while_slots_move_and_shards_fail() -> Result<()> {
     let mut cluster = three_shards()?;
     let script = "return redis.call('TS.QUERYINDEX', 'kind=heat')";
-    let reply = cluster.members[0].client()?.call(&["EVAL", script, "0"])?;
+    let reply = cluster.nodes[0].client()?.call(&["EVAL", script, "0"])?;
     ensure!(reply.text().contains("needs other nodes"), "{reply}");
 
     move_while_querying(&cluster, 2, 0)?;
-    cluster.members[1].kill()?;
-    ensure!(!finds_all(&cluster.members[0])?);
-    cluster.members[1].restart()?;
+    cluster.nodes[1].kill()?;
+    ensure!(!finds_all(&cluster.nodes[0])?);
+    cluster.nodes[1].restart()?;
     await_all(&cluster)
 }
 
@@ -211,7 +212,7 @@ fn a_result_is_complete_while_linearizable_shards_hand_slots_over() -> Result<()
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             while !is_over.load(Ordering::SeqCst) {
-                finds_all(&cluster.members[1])?;
+                finds_all(&cluster.nodes[1])?;
             }
             anyhow::Ok(())
         });

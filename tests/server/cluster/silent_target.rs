@@ -1,7 +1,7 @@
 //! A target without a lease falls silent after the grant. The test plays that target, as a node of Valkey.
 
 use crate::life::dovetail;
-use crate::rig::as_node;
+use crate::rig::new_node;
 use crate::slot_moves::field;
 use anyhow::{Context, Result, ensure};
 use dovetail_cluster::message::{
@@ -10,8 +10,8 @@ use dovetail_cluster::message::{
 use dovetail_cluster::{MessageFlags, NodeAddress, NodeFlags, NodeId, SlotSet};
 use dovetail_tests::Client;
 use dovetail_tests::deadline::{TIMEOUT, until};
-use dovetail_tests::process::{Launch, Server, free_port};
 use dovetail_tests::value::Value;
+use dovetail_tests::{Node, eventually};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -23,8 +23,7 @@ const B: u16 = 3_300;
 
 /// A node of Dovetail, in a cluster with the node that the test plays.
 struct Pair {
-    dovetail: Server,
-    launch: Launch,
+    dovetail: Node,
     /// The port on which the target would accept clients.
     target: TcpListener,
     /// Makes the target claim slot B.
@@ -78,8 +77,9 @@ fn answer_heartbeats(
 
 impl Pair {
     fn start() -> Result<Self> {
-        let launch = as_node(&dovetail()?, free_port()?).option("cluster-node-timeout", "5000");
-        let dovetail = launch.start()?;
+        let mut dovetail = new_node(&dovetail()?)?;
+        dovetail.set_option("cluster-node-timeout", "5000");
+        dovetail.restart()?;
         let (target, bus) = (
             TcpListener::bind("127.0.0.1:0")?,
             TcpListener::bind("127.0.0.1:0")?,
@@ -102,7 +102,6 @@ impl Pair {
         });
         let pair = Self {
             dovetail,
-            launch,
             target,
             has_taken,
             is_frozen,
@@ -112,18 +111,17 @@ impl Pair {
             "CLUSTER MEET 127.0.0.1 {} {}",
             address.port, address.bus_port
         ))?;
-        pair.await_reply("CLUSTER INFO", "cluster_state:ok")?;
+        eventually([&pair.dovetail], || {
+            pair.dovetail
+                .client()?
+                .cluster_info()?
+                .expect("cluster_state", "ok")
+        })?;
         Ok(pair)
     }
 
     fn say(&self, line: &str) -> Result<String> {
         Ok(text_of(&self.dovetail.client()?.say(line)?))
-    }
-
-    fn await_reply(&self, line: &str, part: &str) -> Result<()> {
-        until(&format!("`{line}` says `{part}`"), || {
-            Ok(self.say(line)?.contains(part).then_some(()))
-        })
     }
 
     /// Lets Dovetail permit the takeover of slot B. Returns the connection of the migration.
@@ -185,11 +183,11 @@ fn await_message(source: &mut Client, subcommand: &str) -> Result<()> {
 #[test]
 fn slots_stay_closed_until_a_silent_target_has_taken_over_or_cannot_any_more() -> Result<()> {
     for (end, expected) in [("takeover", "MOVED"), ("close", "1"), ("forget", "1")] {
-        let mut pair = Pair::start()?;
+        let pair = Pair::start()?;
         let connection = pair.grant()?;
         pair.say("CONFIG SET repl-timeout 1")?;
         ensure!(pair.say("INCR b")?.starts_with("TRYAGAIN"));
-        pair.dovetail.wait_log("Alert (slots-undecided)")?;
+        pair.dovetail.await_log("Alert (slots-undecided)")?;
         let mut client = pair.dovetail.client()?;
         let mut increment =
             |key| client.call(&["EVAL", "return redis.call('INCR', ARGV[1])", "0", key]);
@@ -224,9 +222,8 @@ fn a_source_that_restarts_still_waits_for_its_target() -> Result<()> {
     let mut pair = Pair::start()?;
     let _connection = pair.grant()?;
     pair.is_frozen.store(true, Ordering::SeqCst);
-    let port = pair.dovetail.port();
-    pair.dovetail = pair.launch.spawn_in(pair.dovetail.into_dir(), port)?;
-    pair.dovetail.wait_log("Alert (slots-undecided)")?;
+    pair.dovetail.spawn()?;
+    pair.dovetail.await_log("Alert (slots-undecided)")?;
     ensure!(pair.dovetail.client()?.say("INCR b")?.is_error());
     pair.is_frozen.store(false, Ordering::SeqCst);
     ensure!(pair.first_increment()? == "1");

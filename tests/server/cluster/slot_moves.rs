@@ -1,12 +1,14 @@
 //! Whole hash slots move between nodes that are killed, have replicas, and use TLS and passwords.
 
 use crate::life::dovetail;
-use crate::rig::{Cluster, Member};
+use crate::rig::Cluster;
 use anyhow::{Context, Result, ensure};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
+use dovetail_tests::Node;
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
+use dovetail_tests::eventually;
 use dovetail_tests::generate::{Family, MODULE_TAG, Plan, words};
 use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::process::free_port;
@@ -50,9 +52,9 @@ fn ensure_complete(cluster: &Cluster) -> Result<()> {
 }
 
 fn begin(cluster: &Cluster) -> Result<()> {
-    let target = cluster.members[TARGET].id()?;
+    let target = cluster.nodes[TARGET].id()?;
     let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {RANGE} NODE {target}");
-    cluster.members[SOURCE].say(&request).map(drop)
+    cluster.nodes[SOURCE].run(&request).map(drop)
 }
 
 /// A field of the first item of a reply, which is a list of maps.
@@ -63,7 +65,7 @@ pub(crate) fn field(reply: &Value, name: &str) -> Option<String> {
 }
 
 /// Waits until the latest job of a node has ended, and returns how.
-fn end_of(member: &Member) -> Result<String> {
+fn end_of(member: &Node) -> Result<String> {
     until("the move has ended", || {
         let jobs = member.client()?.say("CLUSTER GETSLOTMIGRATIONS")?;
         let state = field(&jobs, "state").context("there is a job")?;
@@ -72,7 +74,7 @@ fn end_of(member: &Member) -> Result<String> {
     })
 }
 
-fn await_keys(member: &Member, count: usize) -> Result<()> {
+fn await_keys(member: &Node, count: usize) -> Result<()> {
     until(&format!("the node has {count} keys of the slot"), || {
         let found = member
             .client()?
@@ -84,18 +86,18 @@ fn await_keys(member: &Member, count: usize) -> Result<()> {
 /// The target takes over only when its replica has all keys. So while that is frozen, a move has all keys at the target,
 /// but does not end.
 fn begin_without_end(cluster: &Cluster) -> Result<()> {
-    cluster.members[REPLICA].server()?.signal("STOP")?;
+    cluster.nodes[REPLICA].server()?.signal("STOP")?;
     begin(cluster)?;
-    await_keys(&cluster.members[TARGET], KEYS)
+    await_keys(&cluster.nodes[TARGET], KEYS)
 }
 
 fn move_again(cluster: &Cluster) -> Result<()> {
     cluster.await_health()?;
     begin(cluster)?;
-    let state = end_of(&cluster.members[SOURCE])?;
+    let state = end_of(&cluster.nodes[SOURCE])?;
     ensure!(state == "success", "{state}: {}", cluster.states());
     cluster.await_owner(SLOT, TARGET)?;
-    await_keys(&cluster.members[SOURCE], 0)?;
+    await_keys(&cluster.nodes[SOURCE], 0)?;
     ensure_complete(cluster)
 }
 
@@ -103,14 +105,14 @@ fn move_again(cluster: &Cluster) -> Result<()> {
 fn a_killed_target_deletes_what_had_arrived_and_gets_the_slots_with_the_next_move() -> Result<()> {
     let mut cluster = cluster()?;
     begin_without_end(&cluster)?;
-    cluster.members[TARGET].kill()?;
-    cluster.members[REPLICA].kill()?;
-    ensure!(end_of(&cluster.members[SOURCE])? == "failed");
-    cluster.members[TARGET].restart()?;
-    await_keys(&cluster.members[TARGET], 0)?;
-    let nodes = cluster.members[TARGET].say("CLUSTER NODES")?;
+    cluster.nodes[TARGET].kill()?;
+    cluster.nodes[REPLICA].kill()?;
+    ensure!(end_of(&cluster.nodes[SOURCE])? == "failed");
+    cluster.nodes[TARGET].restart()?;
+    await_keys(&cluster.nodes[TARGET], 0)?;
+    let nodes = cluster.nodes[TARGET].run("CLUSTER NODES")?.text();
     ensure!(!nodes.contains("-<-"), "{nodes}");
-    cluster.members[REPLICA].restart()?;
+    cluster.nodes[REPLICA].restart()?;
     ensure_complete(&cluster)?;
     move_again(&cluster)
 }
@@ -126,7 +128,7 @@ fn values_of_modules_move_with_their_slot() -> Result<()> {
         senders: 1,
         listeners: 0,
     };
-    let mut source = cluster.members[SOURCE].client()?;
+    let mut source = cluster.nodes[SOURCE].client()?;
     for batch in plan.commands().chunks(20) {
         source.pipeline(batch)?;
     }
@@ -141,11 +143,14 @@ fn values_of_modules_move_with_their_slot() -> Result<()> {
     source.expect("TS.ADD {a}from 1 5", ":1\r\n")?;
     let digest = source.say("DEBUG DIGEST")?.text();
     move_again(&cluster)?;
-    let target = &cluster.members[TARGET];
-    let replica = &cluster.members[REPLICA];
+    let target = &cluster.nodes[TARGET];
+    let replica = &cluster.nodes[REPLICA];
     await_same_offset(&[target.server()?, replica.server()?])?;
     for member in [target, replica] {
-        ensure!(member.say("DEBUG DIGEST")? == digest, "the values differ");
+        ensure!(
+            member.run("DEBUG DIGEST")?.text() == digest,
+            "the values differ"
+        );
     }
     let mut client = target.client()?;
     client.expect("TS.ADD {a}from 11 1", ":11\r\n")?;
@@ -162,7 +167,7 @@ fn rules_of_time_series_miss_no_sample_while_their_slot_moves() -> Result<()> {
         let line_of = |pair: usize| words(&line.replace('#', &pair.to_string()));
         (0..PAIRS).map(line_of).collect()
     };
-    let mut source = cluster.members[SOURCE].client()?;
+    let mut source = cluster.nodes[SOURCE].client()?;
     // Large chunks make the copy take many iterations.
     source.pipeline(&for_each_pair("TS.CREATE {a}from# CHUNK_SIZE 16384"))?;
     source.pipeline(&for_each_pair("TS.CREATE {a}to# CHUNK_SIZE 16384"))?;
@@ -177,7 +182,7 @@ fn rules_of_time_series_miss_no_sample_while_their_slot_moves() -> Result<()> {
         }
     }
     cluster.await_owner(SLOT, TARGET)?;
-    let mut target = cluster.members[TARGET].client()?;
+    let mut target = cluster.nodes[TARGET].client()?;
     let samples = target.pipeline(&for_each_pair("TS.RANGE {a}from# - +"))?;
     let buckets = target.pipeline(&for_each_pair("TS.RANGE {a}to# - + LATEST"))?;
     ensure!(
@@ -191,11 +196,11 @@ fn rules_of_time_series_miss_no_sample_while_their_slot_moves() -> Result<()> {
 fn a_killed_source_keeps_its_slots() -> Result<()> {
     let mut cluster = cluster()?;
     begin_without_end(&cluster)?;
-    cluster.members[SOURCE].kill()?;
-    ensure!(end_of(&cluster.members[TARGET])? == "failed");
-    await_keys(&cluster.members[TARGET], 0)?;
-    cluster.members[REPLICA].server()?.signal("CONT")?;
-    cluster.members[SOURCE].restart()?;
+    cluster.nodes[SOURCE].kill()?;
+    ensure!(end_of(&cluster.nodes[TARGET])? == "failed");
+    await_keys(&cluster.nodes[TARGET], 0)?;
+    cluster.nodes[REPLICA].server()?.signal("CONT")?;
+    cluster.nodes[SOURCE].restart()?;
     ensure_complete(&cluster)?;
     move_again(&cluster)
 }
@@ -204,10 +209,10 @@ fn a_killed_source_keeps_its_slots() -> Result<()> {
 fn flushall_ends_a_move_and_leaves_no_key() -> Result<()> {
     let cluster = cluster()?;
     begin_without_end(&cluster)?;
-    cluster.members[SOURCE].say("FLUSHALL")?;
-    ensure!(end_of(&cluster.members[SOURCE])? == "failed");
-    await_keys(&cluster.members[TARGET], 0)?;
-    cluster.members[REPLICA].server()?.signal("CONT")?;
+    cluster.nodes[SOURCE].run("FLUSHALL")?;
+    ensure!(end_of(&cluster.nodes[SOURCE])? == "failed");
+    await_keys(&cluster.nodes[TARGET], 0)?;
+    cluster.nodes[REPLICA].server()?.signal("CONT")?;
     fill(&cluster)?;
     move_again(&cluster)
 }
@@ -221,10 +226,10 @@ fn protected_cluster(certificates: &Certificates) -> Result<Cluster> {
     };
     let mut cluster = Cluster::create(&[protected()?, protected()?, protected()?], 0)?;
     cluster.add(&protected()?, Some(TARGET))?;
-    for member in &cluster.members {
-        member.say("ACL SETUSER mover on >secret +@all ~* &*")?;
-        member.say("CONFIG SET masteruser mover masterauth secret")?;
-        member.say("ACL SETUSER default -cluster|syncslots")?;
+    for member in &cluster.nodes {
+        member.run("ACL SETUSER mover on >secret +@all ~* &*")?;
+        member.run("CONFIG SET masteruser mover masterauth secret")?;
+        member.run("ACL SETUSER default -cluster|syncslots")?;
     }
     fill(&cluster)?;
     Ok(cluster)
@@ -234,15 +239,21 @@ fn protected_cluster(certificates: &Certificates) -> Result<Cluster> {
 fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()> {
     let certificates = Certificates::new()?;
     let cluster = protected_cluster(&certificates)?;
-    let target = &cluster.members[TARGET];
-    let import = || target.say(&format!("CLUSTER MIGRATION IMPORT {RANGE}"));
+    let target = &cluster.nodes[TARGET];
+    let import = || {
+        anyhow::Ok(
+            target
+                .run(&format!("CLUSTER MIGRATION IMPORT {RANGE}"))?
+                .text(),
+        )
+    };
     let status = |id: &str, name: &str| -> Result<String> {
         let jobs = target
             .client()?
             .say(&format!("CLUSTER MIGRATION STATUS ID {id}"))?;
         field(&jobs, name).with_context(|| format!("the job has a field {name}"))
     };
-    cluster.members[REPLICA].server()?.signal("STOP")?;
+    cluster.nodes[REPLICA].server()?.signal("STOP")?;
     let id = import()?;
     await_keys(target, KEYS)?;
     ensure!(status(&id, "operation")? == "import");
@@ -253,8 +264,8 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
     ensure!(status(&id, "state")? == "canceled");
     await_keys(target, 0)?;
     ensure_complete(&cluster)?;
-    cluster.members[REPLICA].server()?.signal("CONT")?;
-    ensure!(end_of(&cluster.members[SOURCE])? == "failed");
+    cluster.nodes[REPLICA].server()?.signal("CONT")?;
+    ensure!(end_of(&cluster.nodes[SOURCE])? == "failed");
 
     cluster.await_health()?;
     let id = import()?;
@@ -263,7 +274,7 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
     })?;
     cluster.await_owner(SLOT, TARGET)?;
 
-    let mut source = cluster.members[SOURCE].client()?;
+    let mut source = cluster.nodes[SOURCE].client()?;
     until(
         "the source knows by the same id that they have left",
         || {
@@ -271,14 +282,14 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
             Ok((field(&jobs, "state").as_deref() == Some("completed")).then_some(()))
         },
     )?;
-    let figures = [
-        "cluster_slot_migration_active_tasks:0\r".to_owned(),
-        "cluster_slot_migration_active_trim_running:0\r".to_owned(),
-        format!("cluster_slot_migration_active_trim_current_job_trimmed:{KEYS}\r"),
-    ];
-    until("the source has deleted their keys", || {
-        let info = source.say("CLUSTER INFO")?.text();
-        Ok(figures.iter().all(|line| info.contains(line)).then_some(()))
+    eventually(&cluster.nodes, || {
+        let info = source.cluster_info()?;
+        info.expect("cluster_slot_migration_active_tasks", "0")?;
+        info.expect("cluster_slot_migration_active_trim_running", "0")?;
+        info.expect(
+            "cluster_slot_migration_active_trim_current_job_trimmed",
+            &KEYS.to_string(),
+        )
     })?;
     ensure_complete(&cluster)
 }
@@ -286,29 +297,29 @@ fn the_target_can_ask_for_slots_and_cancel_with_tls_and_passwords() -> Result<()
 #[test]
 fn setslot_succeeds_when_the_replicas_know_of_the_change() -> Result<()> {
     let cluster = cluster()?;
-    let source = cluster.members[SOURCE].id()?;
+    let source = cluster.nodes[SOURCE].id()?;
     let request = format!("CLUSTER SETSLOT {SLOT} IMPORTING {source} TIMEOUT");
-    let replica = &cluster.members[REPLICA];
-    let mut client = cluster.members[TARGET].client()?;
+    let replica = &cluster.nodes[REPLICA];
+    let mut client = cluster.nodes[TARGET].client()?;
     replica.server()?.signal("STOP")?;
     let refusal = "-NOREPLICAS Not enough good replicas to write.\r\n";
     client.expect(&format!("{request} 1"), refusal)?;
     replica.server()?.signal("CONT")?;
     // 0 is without a limit.
     client.expect(&format!("{request} 0"), "+OK\r\n")?;
-    let nodes = replica.say("CLUSTER NODES")?;
+    let nodes = replica.run("CLUSTER NODES")?.text();
     ensure!(nodes.contains(&format!("[{SLOT}-<-{source}]")), "{nodes}");
 
     // The replica could not serve the slot if the target failed now.
-    let own = cluster.members[TARGET].id()?;
+    let own = cluster.nodes[TARGET].id()?;
     let request = format!("CLUSTER SETSLOT {SLOT} NODE {own} TIMEOUT");
     replica.server()?.signal("STOP")?;
     client.expect(&format!("{request} 1"), refusal)?;
-    let nodes = cluster.members[TARGET].say("CLUSTER NODES")?;
+    let nodes = cluster.nodes[TARGET].run("CLUSTER NODES")?.text();
     ensure!(nodes.contains(&format!("[{SLOT}-<-{source}]")), "{nodes}");
     replica.server()?.signal("CONT")?;
-    await_same_offset(&[cluster.members[TARGET].server()?, replica.server()?])?;
-    let nodes = replica.say("CLUSTER NODES")?;
+    await_same_offset(&[cluster.nodes[TARGET].server()?, replica.server()?])?;
+    let nodes = replica.run("CLUSTER NODES")?.text();
     ensure!(nodes.contains(&format!("[{SLOT}-<-{source}]")), "{nodes}");
     client.expect(&format!("{request} 0"), "+OK\r\n")?;
     cluster.await_owner(SLOT, TARGET)
@@ -317,10 +328,10 @@ fn setslot_succeeds_when_the_replicas_know_of_the_change() -> Result<()> {
 #[test]
 fn a_slot_that_another_client_closes_is_not_taken() -> Result<()> {
     let cluster = cluster()?;
-    let [source, own] = [SOURCE, TARGET].map(|member| cluster.members[member].id());
+    let [source, own] = [SOURCE, TARGET].map(|member| cluster.nodes[member].id());
     let source = source?;
     let own = own?;
-    let target = &cluster.members[TARGET];
+    let target = &cluster.nodes[TARGET];
     let [mut client, mut other] = [target.client()?, target.client()?];
     let say = |client: &mut Client, words: &str| {
         client.send(
@@ -331,18 +342,12 @@ fn a_slot_that_another_client_closes_is_not_taken() -> Result<()> {
     };
     say(&mut client, &format!("IMPORTING {source}"))?;
     ensure!(client.read()?.text() == "OK");
-    let replica = cluster.members[REPLICA].server()?;
+    let replica = cluster.nodes[REPLICA].server()?;
     replica.signal("STOP")?;
     say(&mut client, &format!("NODE {own}"))?;
-    until("the client waits for the replica", || {
-        let clients = target.say("INFO clients")?;
-        Ok(clients.contains("blocked_clients:1").then_some(()))
-    })?;
+    target.await_field("blocked_clients", "1")?;
     say(&mut other, "STABLE")?;
-    until("both wait", || {
-        let clients = target.say("INFO clients")?;
-        Ok(clients.contains("blocked_clients:2").then_some(()))
-    })?;
+    target.await_field("blocked_clients", "2")?;
     replica.signal("CONT")?;
     let reply = client.read()?.text();
     ensure!(reply.contains("does not arrive any more"), "{reply}");
@@ -357,11 +362,11 @@ fn with_peers_slots_move_from_valkey_and_back() -> Result<()> {
     let cluster = Cluster::create(&[dovetail()?, dovetail()?, valkey], 0)?;
     fill(&cluster)?;
     move_again(&cluster)?;
-    let valkey = cluster.members[SOURCE].id()?;
-    cluster.members[TARGET].say(&format!(
+    let valkey = cluster.nodes[SOURCE].id()?;
+    cluster.nodes[TARGET].run(&format!(
         "CLUSTER MIGRATESLOTS SLOTSRANGE {RANGE} NODE {valkey}"
     ))?;
-    ensure!(end_of(&cluster.members[TARGET])? == "success");
+    ensure!(end_of(&cluster.nodes[TARGET])? == "success");
     cluster.await_owner(SLOT, SOURCE)?;
     ensure_complete(&cluster)
 }
