@@ -12,7 +12,7 @@ use std::thread;
 fn run_client(mut command: Command, script: &str, group: &Group) -> Result<()> {
     let folder = Path::new(dovetail_tests::SOURCES).join("server/sentinel");
     command.arg(folder.join(script)).arg(NAME);
-    command.args(group.sentinels.iter().map(|it| it.port().to_string()));
+    command.args(group.sentinels.nodes.iter().map(|it| it.port().to_string()));
     let text = run(&mut command, b"").with_context(|| group.logs())?;
     ensure!(text.contains("all is well"), "{text}");
     Ok(())
@@ -28,12 +28,12 @@ fn redis_py_and_ioredis_continue_after_a_failover() -> Result<()> {
             scope.spawn(|| run_client(python, "failover.py", &group)),
             scope.spawn(|| run_client(node, "failover.js", &group)),
         ];
-        let mut client = group.members[0].server.client()?;
+        let mut client = group.servers.primary.client()?;
         until("both clients to write", || {
             let both = client.say("EXISTS python node")?.integer() == Some(2);
             Ok(both.then_some(()))
         })?;
-        group.members[0].server.signal("KILL")?;
+        group.servers.primary.server()?.signal("KILL")?;
         for script in scripts {
             script.join().expect("a script's thread does not panic")?;
         }

@@ -1,11 +1,11 @@
 //! Tests of the configuration file of Sentinel, of scripts and of hostnames.
 
-use crate::group::{Make, field, restart_sentinel, start_sentinel};
+use crate::group::{Make, field, start_sentinel};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::oracle::redis7;
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::write_script;
-use dovetail_tests::{Launch, Server, until};
+use dovetail_tests::{Launch, Node, Server, until};
 use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -85,14 +85,6 @@ fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Re
     Ok(())
 }
 
-/// Stops a sentinel, and starts it from the file that it has left.
-fn restarted(mut sentinel: Server) -> Result<Server> {
-    let port = sentinel.port();
-    sentinel.send_kill()?;
-    sentinel.wait_exit()?;
-    restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)
-}
-
 #[test]
 fn included_lines_are_not_copied_and_changes_outrank_them() -> Result<()> {
     let folder = TempDir::new()?;
@@ -107,19 +99,19 @@ fn included_lines_are_not_copied_and_changes_outrank_them() -> Result<()> {
     };
     write_local(1000)?;
     let main = format!("sentinel parallel-syncs a 9\ninclude {}\n", local.display());
-    let sentinel = start_sentinel(Make::Dovetail, &main)?;
-    let settings = |sentinel: &Server| -> Result<[String; 3]> {
+    let mut sentinel = start_sentinel(Make::Dovetail, &main)?;
+    let settings = |sentinel: &Node| -> Result<[String; 3]> {
         let primary = sentinel.client()?.say("SENTINEL MASTER a")?;
         let names = ["quorum", "parallel-syncs", "failover-timeout"];
         Ok(names.map(|name| field(&primary, name).unwrap_or_default()))
     };
-    let sentinel = restarted(sentinel)?;
+    sentinel.restart()?;
     ensure!(settings(&sentinel)? == ["1", "2", "1000"]);
 
     let change = "SENTINEL SET a quorum 3 parallel-syncs 4";
     sentinel.client()?.expect(change, "+OK\r\n")?;
     write_local(2000)?;
-    let sentinel = restarted(sentinel)?;
+    sentinel.restart()?;
     ensure!(settings(&sentinel)? == ["3", "4", "2000"]);
     let file = fs::read_to_string(sentinel.dir().join("server.conf"))?;
     ensure!(!file.contains("sesame"), "{file}");
@@ -144,8 +136,9 @@ fn a_bad_line_of_an_included_file_is_named_with_its_file_and_its_cause() -> Resu
 
 #[test]
 fn a_file_with_a_byte_order_mark_survives_its_rewrite() -> Result<()> {
-    let sentinel = start_sentinel(Make::Dovetail, &format!("\u{feff}{MONITOR}\r\n"))?;
-    let primary = restarted(sentinel)?.client()?.say("SENTINEL MASTER a")?;
+    let mut sentinel = start_sentinel(Make::Dovetail, &format!("\u{feff}{MONITOR}\r\n"))?;
+    sentinel.restart()?;
+    let primary = sentinel.client()?.say("SENTINEL MASTER a")?;
     ensure!(
         field(&primary, "port").as_deref() == Some("1"),
         "{primary:?}"
@@ -200,7 +193,7 @@ fn directives_about_a_dataset_have_no_effect() -> Result<()> {
     client.expect("PING", "+PONG\r\n")?;
     client.expect("SENTINEL FLUSHCONFIG", "+OK\r\n")?;
     client.send_raw(b"SHUTDOWN SAVE\r\n")?;
-    ensure!(sentinel.wait_exit()? == 0, "{}", sentinel.log());
+    sentinel.await_stop()?;
     for name in ["dump.rdb", "appendonlydir"] {
         ensure!(!sentinel.dir().join(name).exists(), "{name}");
     }
@@ -232,7 +225,7 @@ fn the_commands_of_a_sentinel_can_be_renamed() -> Result<()> {
 }
 
 /// Changes a setting again and again until the sentinel is killed. `taken` is the last confirmed value.
-fn change(sentinel: &Server, first: u64, taken: &AtomicU64) -> Result<()> {
+fn change(sentinel: &Node, first: u64, taken: &AtomicU64) -> Result<()> {
     let mut client = sentinel.client()?;
     for value in first.. {
         match client.say(&format!("SENTINEL SET a failover-timeout {value}")) {
@@ -257,11 +250,10 @@ fn confirmed_settings_survive_a_kill_while_the_file_is_written() -> Result<()> {
                 let is_enough = taken.load(Ordering::SeqCst) >= first + round;
                 Ok(is_enough.then_some(()))
             })?;
-            sentinel.signal("KILL")?;
+            sentinel.server()?.signal("KILL")?;
             client.join().expect("a client does not panic")
         })?;
-        let port = sentinel.port();
-        sentinel = restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)?;
+        sentinel.restart()?;
         let mut client = sentinel.client()?;
         ensure!(client.say("SENTINEL MYID")? == id, "the id is unchanged");
         let about = client.say("SENTINEL MASTER a")?;
@@ -277,7 +269,7 @@ fn confirmed_settings_survive_a_kill_while_the_file_is_written() -> Result<()> {
 
 #[test]
 fn the_log_level_can_be_changed_and_survives_a_restart() -> Result<()> {
-    let sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
+    let mut sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
     let mut client = sentinel.client()?;
     client.expect("SENTINEL CONFIG SET loglevel debug", "+OK\r\n")?;
     let reply = "*2\r\n$8\r\nloglevel\r\n$5\r\ndebug\r\n";
@@ -300,8 +292,7 @@ fn the_log_level_can_be_changed_and_survives_a_restart() -> Result<()> {
         client.expect(&command, &format!("-ERR {error}\r\n"))?;
     }
     drop(client);
-    let port = sentinel.port();
-    let sentinel = restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)?;
+    sentinel.restart()?;
     sentinel
         .client()?
         .expect("SENTINEL CONFIG GET loglevel", reply)
@@ -346,7 +337,7 @@ fn hostnames_stay_in_the_file_and_an_unknown_one_counts_as_down() -> Result<()> 
     let sentinel = start_sentinel(Make::Dovetail, &file)?;
     let mut client = sentinel.client()?;
     until("one primary that is up and one that is down", || {
-        let info = client.say("INFO sentinel")?.text();
+        let info = client.info_of("sentinel")?.to_string();
         let here = format!("name=here,status=ok,address=localhost:{}", server.port());
         let nowhere = "name=nowhere,status=odown,address=no.such.host.invalid:6379";
         Ok((info.contains(&here) && info.contains(nowhere)).then_some(()))
@@ -384,10 +375,10 @@ fn a_server_that_wants_another_password_is_disconnected() -> Result<()> {
     let mut watched = server.client()?;
     watched.expect("AUTH secret", "+OK\r\n")?;
     until("the sentinel is refused", || {
-        let is_refused = watched.say("INFO errorstats")?.text().contains("NOAUTH");
+        let is_refused = watched.info()?.get("errorstat_NOAUTH").is_some();
         let flags = field(&client.say("SENTINEL MASTER a")?, "flags").unwrap_or_default();
         Ok((is_refused && flags.contains("disconnected")).then_some(()))
     })?;
-    ensure!(client.say("INFO clients")?.text().contains("maxclients:"));
+    ensure!(client.info_of("clients")?.number("maxclients")? > 0);
     Ok(())
 }

@@ -1,23 +1,23 @@
 //! The rule for empty servers with real processes: a replica that has flushed its data, and the operator's way out.
 
-use crate::group::{Make, NAME, field, primary_by, start_sentinel};
+use crate::group::{Make, NAME, field, start_sentinel};
 use anyhow::{Result, ensure};
 use dovetail_tests::oracle::launch_redis88;
-use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
-use dovetail_tests::{Launch, Server, until};
+use dovetail_tests::replicas::quick_replication;
+use dovetail_tests::{Info, Launch, Node, until};
 
 const OK: &str = "+OK\r\n";
 
 /// A primary with two keys, its replica, and a sentinel that has seen them in sync. The sentinel cannot reach its quorum yet.
-fn watched_pair(launch: &Launch) -> Result<[Server; 3]> {
-    let (primary, replica) = (launch.start()?, launch.start()?);
+fn watched_pair(launch: &Launch) -> Result<[Node; 3]> {
+    let (primary, replica) = (Node::start(launch)?, Node::start(launch)?);
     // Redis sends nothing of a snapshot until it has filled a buffer.
     let value = "x".repeat(100_000);
     primary
         .client()?
         .call(&["MSET", "a", &value, "b", &value])?;
-    replicate_from(&replica, primary.port())?;
-    await_replication(&replica)?;
+    replica.follow(primary.public_address())?;
+    replica.await_field("master_link_status", "up")?;
 
     let file = format!(
         "bind 127.0.0.1\n\
@@ -38,17 +38,17 @@ fn watched_pair(launch: &Launch) -> Result<[Server; 3]> {
 }
 
 /// Waits until the last INFO that the sentinel has of the replica shows no keys.
-fn await_empty_replica(sentinel: &Server) -> Result<()> {
+fn await_empty_replica(sentinel: &Node) -> Result<()> {
     let mut client = sentinel.client()?;
     until("the sentinel sees the replica empty", || {
         let reply = client.say(&format!("SENTINEL INFO-CACHE {NAME}"))?;
-        let info = reply.elements()[1].elements()[1].elements()[1].text();
-        Ok((info.contains("\nloading:0") && !info.contains("\ndb0:")).then_some(()))
+        let info = Info::new(reply.elements()[1].elements()[1].elements()[1].text());
+        Ok((info.get("loading") == Some("0") && info.get("db0").is_none()).then_some(()))
     })
 }
 
 /// Repeats SENTINEL FAILOVER, which must be refused each time, until the log gives this reason.
-fn await_refusal(sentinel: &Server, reason: &str) -> Result<()> {
+fn await_refusal(sentinel: &Node, reason: &str) -> Result<()> {
     let mut client = sentinel.client()?;
     until("the reason for the refusal", || {
         let reply = client.say(&format!("SENTINEL FAILOVER {NAME}"))?;
@@ -70,7 +70,7 @@ fn a_replica_that_has_flushed_its_data_for_a_resync_is_not_promoted() -> Result<
         let launch = launch
             .option("repl-diskless-load", "flushdb")
             .option("rdbcompression", "no");
-        let [primary, replica, mut sentinel] = watched_pair(&launch)?;
+        let [primary, replica, sentinel] = watched_pair(&launch)?;
 
         // A new replication ID forces a full resync, whose snapshot never gets complete.
         let mut client = primary.client()?;
@@ -90,9 +90,9 @@ fn a_replica_that_has_flushed_its_data_for_a_resync_is_not_promoted() -> Result<
 
         let set_quorum = format!("SENTINEL SET {NAME} quorum 1");
         sentinel.client()?.expect(&set_quorum, OK)?;
-        sentinel.wait_log("-failover-abort-no-good-slave")?;
+        sentinel.await_log("-failover-abort-no-good-slave")?;
         await_refusal(&sentinel, &empty_beside(primary.port()))?;
-        ensure!(primary_by(sentinel.port())?.port() == primary.port());
+        ensure!(sentinel.named_primary(NAME)?.port() == primary.port());
     }
     Ok(())
 }
@@ -100,14 +100,13 @@ fn a_replica_that_has_flushed_its_data_for_a_resync_is_not_promoted() -> Result<
 #[test]
 fn an_operator_ends_the_wait_with_the_commands_that_the_log_names() -> Result<()> {
     let launch = Make::Dovetail.launch()?.option("save", "");
-    let [primary, replica, sentinel] = watched_pair(&launch)?;
+    let [mut primary, mut replica, sentinel] = watched_pair(&launch)?;
     let (primary_port, replica_port) = (primary.port(), replica.port());
 
-    let dir = replica.into_dir();
-    primary.signal("KILL")?;
-    let restart = launch.option("replicaof", &format!("127.0.0.1 {primary_port}"));
-    let mut replica = restart.spawn_in(dir, replica_port)?;
-    replica.wait_ready()?;
+    replica.kill()?;
+    primary.kill()?;
+    replica.set_option("replicaof", &format!("127.0.0.1 {primary_port}"));
+    replica.restart()?;
     await_empty_replica(&sentinel)?;
 
     await_refusal(&sentinel, &empty_beside(primary_port))?;
@@ -118,6 +117,6 @@ fn an_operator_ends_the_wait_with_the_commands_that_the_log_names() -> Result<()
     let mut client = sentinel.client()?;
     until("the sentinel names the replica", || {
         client.say(&format!("SENTINEL FAILOVER {NAME}"))?;
-        Ok((primary_by(sentinel.port())?.port() == replica_port).then_some(()))
+        Ok((sentinel.named_primary(NAME)?.port() == replica_port).then_some(()))
     })
 }

@@ -1,6 +1,6 @@
 //! Tests of failovers: killed, hanging and manually replaced primaries, with Dovetail and Redis sentinels.
 
-use crate::group::{Group, Make, NAME, OURS, Plan, field, restart_sentinel};
+use crate::group::{Group, Make, NAME, OURS, Plan, field};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::{Client, until};
 
@@ -25,13 +25,13 @@ fn events(listener: &mut Client, last: &str) -> Result<Vec<String>> {
 fn a_killed_primary_is_replaced_and_returns_as_a_replica() -> Result<()> {
     let mut group = group()?;
     let mut listeners = Vec::new();
-    for sentinel in &group.sentinels {
+    for sentinel in &group.sentinels.nodes {
         let mut listener = sentinel.client()?;
         listener.say("PSUBSCRIBE *")?;
         listeners.push(listener);
     }
-    let at = group.members[0].at();
-    group.members[0].server.signal("KILL")?;
+    let at = group.servers.primary.public_address();
+    group.servers.primary.kill()?;
     group.replaced(at)?;
     let mut led = 0;
     for listener in &mut listeners {
@@ -54,18 +54,18 @@ fn a_killed_primary_is_replaced_and_returns_as_a_replica() -> Result<()> {
         }
     }
     ensure!(led == 1, "{led} sentinels have led:\n{}", group.logs());
-    group.start_in_dir(at)?;
+    group.servers.primary.restart()?;
     group.settled()?;
     Ok(())
 }
 
 #[test]
 fn a_hanging_primary_is_replaced_and_becomes_a_replica() -> Result<()> {
-    let group = group()?;
-    let at = group.members[0].at();
-    group.members[0].server.signal("STOP")?;
+    let mut group = group()?;
+    let at = group.servers.primary.public_address();
+    group.servers.primary.pause()?;
     group.replaced(at)?;
-    group.members[0].server.signal("CONT")?;
+    group.servers.primary.resume()?;
     group.settled()?;
     Ok(())
 }
@@ -73,8 +73,8 @@ fn a_hanging_primary_is_replaced_and_becomes_a_replica() -> Result<()> {
 #[test]
 fn sentinel_failover_promotes_a_replica_and_the_old_primary_follows_it() -> Result<()> {
     let group = group()?;
-    let at = group.members[0].at();
-    let mut client = group.sentinels[0].client()?;
+    let at = group.servers.primary.public_address();
+    let mut client = group.sentinels.nodes[0].client()?;
     client.expect(&format!("SENTINEL FAILOVER {NAME}"), "+OK\r\n")?;
     group.replaced(at)?;
     group.settled()?;
@@ -86,8 +86,8 @@ fn sentinel_failover_promotes_a_replica_and_the_old_primary_follows_it() -> Resu
 #[test]
 fn clients_find_a_promoted_replica_before_the_other_replicas_follow_it() -> Result<()> {
     let group = group()?;
-    let old = group.members[0].at().port().to_string();
-    let mut client = group.sentinels[0].client()?;
+    let old = group.servers.primary.public_address().port().to_string();
+    let mut client = group.sentinels.nodes[0].client()?;
     client.expect(&format!("SENTINEL FAILOVER {NAME}"), "+OK\r\n")?;
     until("a new address", || {
         // Both are answered in one iteration, so nothing changes between them.
@@ -105,9 +105,9 @@ fn clients_find_a_promoted_replica_before_the_other_replicas_follow_it() -> Resu
 /// The users have only the rights that the documentation of Redis gives to sentinels and replicas.
 #[test]
 fn sentinels_and_replicas_can_log_in_as_users_with_few_rights() -> Result<()> {
-    let group = Group::start(Plan::new(Make::Dovetail, OURS)?)?;
-    for member in &group.members {
-        let mut client = member.server.client()?;
+    let mut group = Group::start(Plan::new(Make::Dovetail, OURS)?)?;
+    for member in group.servers.nodes() {
+        let mut client = member.client()?;
         for line in [
             "ACL SETUSER watcher on >pw allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role \
              +publish +info +client|setname +client|kill +script|kill",
@@ -117,20 +117,20 @@ fn sentinels_and_replicas_can_log_in_as_users_with_few_rights() -> Result<()> {
             client.expect(line, "+OK\r\n")?;
         }
     }
-    for sentinel in &group.sentinels {
+    for sentinel in &group.sentinels.nodes {
         let login = format!("SENTINEL SET {NAME} auth-user watcher auth-pass pw");
         sentinel.client()?.expect(&login, "+OK\r\n")?;
     }
-    for member in &group.members {
-        member.server.client()?.say("CLIENT KILL TYPE normal")?;
-        member.server.client()?.say("CLIENT KILL TYPE pubsub")?;
+    for member in group.servers.nodes() {
+        member.client()?.say("CLIENT KILL TYPE normal")?;
+        member.client()?.say("CLIENT KILL TYPE pubsub")?;
     }
-    group.meet()?;
-    let at = group.members[0].at();
-    group.members[0].server.signal("KILL")?;
+    group.sentinels.await_ready()?;
+    let at = group.servers.primary.public_address();
+    group.servers.primary.kill()?;
     group.replaced(at)?;
-    let next = group.members[1..].iter().map(|member| {
-        let clients = member.server.client()?.say("CLIENT LIST")?.text();
+    let next = group.servers.replicas.iter().map(|member| {
+        let clients = member.client()?.say("CLIENT LIST")?.text();
         anyhow::Ok(clients.contains(" user=watcher "))
     });
     let next = next.collect::<Result<Vec<bool>>>()?;
@@ -141,13 +141,15 @@ fn sentinels_and_replicas_can_log_in_as_users_with_few_rights() -> Result<()> {
 /// Kills the primary of a mixed group, and then the next primary.
 fn fail_over_twice(servers: Make, sentinels: [Make; 3]) -> Result<()> {
     let mut group = Group::start(Plan::new(servers, sentinels)?)?;
-    let first = group.members[0].at();
-    group.members[0].server.signal("KILL")?;
+    let first = group.servers.primary.public_address();
+    group.servers.primary.kill()?;
     group.replaced(first)?;
-    group.start_in_dir(first)?;
+    group.servers.primary.restart()?;
     // The leader of the second failover may be a sentinel of the other implementation.
     let second = group.settled()?;
-    group.member(second)?.server.signal("KILL")?;
+    let mut replicas = group.servers.replicas.iter_mut();
+    let promoted = replicas.find(|node| node.public_address() == second);
+    promoted.unwrap_or(&mut group.servers.primary).kill()?;
     group.replaced(second)?;
     Ok(())
 }
@@ -175,19 +177,16 @@ fn dovetail_sentinels_watch_dovetail_servers() -> Result<()> {
 #[test]
 fn a_restarted_sentinel_knows_its_state() -> Result<()> {
     let mut group = group()?;
-    let sentinel = group.sentinels.remove(0);
-    let port = sentinel.port();
-    let id = sentinel.client()?.say("SENTINEL MYID")?;
-    sentinel.signal("KILL")?;
-    let sentinel = restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)?;
+    let sentinel = &mut group.sentinels.nodes[0];
+    let id = sentinel.run("SENTINEL MYID")?;
+    sentinel.restart()?;
     ensure!(
         sentinel.client()?.say("SENTINEL MYID")? == id,
         "the id is unchanged"
     );
-    group.sentinels.push(sentinel);
-    group.meet()?;
-    let old = group.members[0].at();
-    group.members[0].server.signal("KILL")?;
+    group.sentinels.await_ready()?;
+    let old = group.servers.primary.public_address();
+    group.servers.primary.kill()?;
     group.replaced(old)?;
     Ok(())
 }

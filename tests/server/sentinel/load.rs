@@ -1,9 +1,9 @@
 //! Clients that write all the time and remember the acknowledged writes.
 
-use crate::group::{Group, Member, primary_by};
+use crate::group::{Group, NAME};
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::value::request;
-use dovetail_tests::{Address, Client, Value, until};
+use dovetail_tests::{Address, Client, Node, Value, until};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +23,7 @@ const PROOF: u64 = 200;
 #[derive(Clone, Debug)]
 enum Target {
     /// The primary that one of these sentinels reports.
-    Named(Vec<u16>),
+    Named(Vec<Address>),
     /// This server, whatever the sentinels report.
     Fixed(Address),
 }
@@ -33,7 +33,8 @@ impl Target {
         match self {
             Self::Named(sentinels) => {
                 // The sentinel may still name a primary that is cut off. The kernel would try to reach it for minutes.
-                let primary = primary_by(sentinels[attempt % sentinels.len()])?;
+                let primary =
+                    Client::connect(&sentinels[attempt % sentinels.len()])?.named_primary(NAME)?;
                 Client::over(
                     TcpStream::connect_timeout(&primary, TIMEOUT)?,
                     None,
@@ -60,9 +61,9 @@ pub(crate) struct Load {
 impl Load {
     /// Starts clients that ask sentinels for the primary, and one that always uses the first primary.
     pub(crate) fn on(group: &Group) -> Self {
-        let sentinels: Vec<u16> = group.sentinels.iter().map(|it| it.port()).collect();
+        let sentinels: Vec<Address> = group.sentinels.nodes.iter().map(Node::address).collect();
         let named = Target::Named(sentinels);
-        let fixed = Target::Fixed(group.members[0].server.address());
+        let fixed = Target::Fixed(group.servers.primary.address());
         let shared = Arc::new(Shared::default());
         let writers = [("a", named.clone()), ("b", named), ("c", fixed)];
         let writers = writers.map(|(name, target)| {
@@ -96,9 +97,9 @@ impl Load {
 }
 
 /// Checks that a server has all these keys.
-pub(crate) fn ensure_kept(keys: &[String], member: &Member) -> Result<()> {
+pub(crate) fn ensure_kept(keys: &[String], server: &Node) -> Result<()> {
     let requests: Vec<_> = keys.iter().map(|key| vec!["EXISTS", key]).collect();
-    let replies = member.server.client()?.pipeline(&requests)?;
+    let replies = server.client()?.pipeline(&requests)?;
     let is_lost = |reply: &Value| reply.integer() != Some(1);
     let lost: Vec<_> = keys
         .iter()

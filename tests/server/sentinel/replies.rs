@@ -176,9 +176,9 @@ fn hello_and_info_show_a_sentinel_as_redis_does() -> Result<()> {
 #[test]
 fn dovetail_and_redis_sentinels_describe_a_group_alike() -> Result<()> {
     let makes = [Make::Dovetail, Make::Redis, Make::Redis];
-    let group = Group::start(Plan::new(Make::Redis, makes)?)?;
-    let mut ours = group.sentinels[0].client()?;
-    let mut theirs = group.sentinels[1].client()?;
+    let mut group = Group::start(Plan::new(Make::Redis, makes)?)?;
+    let mut ours = group.sentinels.nodes[0].client()?;
+    let mut theirs = group.sentinels.nodes[1].client()?;
     let request = format!("SENTINEL MASTER {NAME}");
     let got = ours.say(&request)?;
     let wanted = theirs.say(&request)?;
@@ -193,7 +193,7 @@ fn dovetail_and_redis_sentinels_describe_a_group_alike() -> Result<()> {
         "role-reported",
     ] {
         ensure!(
-            field(&got, name) == field(&wanted, name),
+            field(&got, name).is_some() && field(&got, name) == field(&wanted, name),
             "{name}: {got}\n{wanted}"
         );
     }
@@ -203,20 +203,20 @@ fn dovetail_and_redis_sentinels_describe_a_group_alike() -> Result<()> {
         let got = first(ours.say(&request)?);
         let wanted = first(theirs.say(&request)?);
         ensure!(
-            got.as_ref().map(names) == wanted.as_ref().map(names),
+            got.is_some() && got.as_ref().map(names) == wanted.as_ref().map(names),
             "{got:?}\n{wanted:?}"
         );
     }
     let line = "+OK 3 usable Sentinels. Quorum and failover authorization can be reached\r\n";
     ours.expect(&format!("SENTINEL CKQUORUM {NAME}"), line)?;
-    for sentinel in &group.sentinels[1..] {
-        sentinel.signal("KILL")?;
+    for sentinel in &mut group.sentinels.nodes[1..] {
+        sentinel.kill()?;
     }
     let reason = dovetail_tests::until("a quorum that cannot be reached", || {
         let reply = ours.say(&format!("SENTINEL CKQUORUM {NAME}"))?;
         Ok(reply.is_error().then(|| reply.text()))
     })?;
-    let gone = format!("127.0.0.1:{}", group.sentinels[1].port());
+    let gone = format!("127.0.0.1:{}", group.sentinels.nodes[1].port());
     ensure!(
         reason.starts_with("NOQUORUM ") && reason.contains(&gone),
         "{reason}"

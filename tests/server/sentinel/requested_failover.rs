@@ -3,22 +3,21 @@
 use crate::group::{Group, Make, NAME, OURS, Plan, field, start_sentinel};
 use crate::load::{Load, ensure_kept};
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::replicas::replicate_from;
-use dovetail_tests::{Launch, Server, Value, until};
+use dovetail_tests::{Launch, Node, until};
 
 const BOTH: [Make; 2] = [Make::Dovetail, Make::Redis];
 
 /// Requests failovers under load, and checks that no acknowledged write is lost.
 fn ensure_lossless(servers: Make, request: &str) -> Result<()> {
     let group = Group::start(Plan::new(servers, OURS)?)?;
-    for sentinel in &group.sentinels {
+    for sentinel in &group.sentinels.nodes {
         // The primary may pause writes for half of this time: enough for a slow machine.
         let patience = format!("SENTINEL SET {NAME} down-after-milliseconds 60000");
         sentinel.client()?.expect(&patience, "+OK\r\n")?;
     }
     let load = Load::on(&group);
-    let mut primary = group.members[0].at();
-    for sentinel in &group.sentinels {
+    let mut primary = group.servers.primary.public_address();
+    for sentinel in &group.sentinels.nodes {
         load.go_on()?;
         // A sentinel that has just learned of the last failover does not know the state of all replicas yet.
         until("the failover to begin", || {
@@ -34,7 +33,7 @@ fn ensure_lossless(servers: Make, request: &str) -> Result<()> {
         primary = group.settled()?;
     }
     let kept = load.end()?;
-    ensure_kept(&kept, group.member(primary)?).with_context(|| group.logs())
+    ensure_kept(&kept, group.server(primary)?).with_context(|| group.logs())
 }
 
 #[test]
@@ -53,8 +52,8 @@ fn a_coordinated_failover_loses_no_acknowledged_write() -> Result<()> {
 }
 
 /// A primary with a key, and a sentinel that watches it.
-fn watched(launch: Launch) -> Result<(Server, Server)> {
-    let primary = launch.start()?;
+fn watched(launch: Launch) -> Result<(Node, Node)> {
+    let primary = Node::start(&launch)?;
     primary.client()?.expect("SET key value", "+OK\r\n")?;
     let port = primary.port();
     let file = format!("bind 127.0.0.1\nsentinel monitor {NAME} 127.0.0.1 {port} 1\n");
@@ -65,7 +64,7 @@ fn watched(launch: Launch) -> Result<(Server, Server)> {
 }
 
 /// Waits until a sentinel has an INFO of its only replica with this state of the link to the primary.
-fn await_link(sentinel: &Server, status: &str) -> Result<()> {
+fn await_link(sentinel: &Node, status: &str) -> Result<()> {
     until("INFO of the replica", || {
         let all = sentinel
             .client()?
@@ -83,8 +82,8 @@ fn a_replica_without_a_complete_copy_is_not_promoted() -> Result<()> {
         // The primary waits so long for further replicas that the first copy never begins.
         let launch = Launch::new(&make.program()?).option("repl-diskless-sync-delay", "86400");
         let (primary, sentinel) = watched(launch)?;
-        let replica = Launch::new(&make.program()?).start()?;
-        replicate_from(&replica, primary.port())?;
+        let replica = Node::start(&Launch::new(&make.program()?))?;
+        replica.follow(primary.public_address())?;
         await_link(&sentinel, "err")?;
         let mut client = sentinel.client()?;
         for option in ["", " COORDINATED"] {
@@ -101,14 +100,10 @@ fn a_replica_without_a_complete_copy_is_not_promoted() -> Result<()> {
 /// The user of the sentinel may promote replicas, but not ask the primary to hand over.
 #[test]
 fn only_a_coordinated_failover_needs_the_help_of_the_primary() -> Result<()> {
-    let launch = || {
-        Ok::<_, anyhow::Error>(
-            Launch::new(&Make::Dovetail.program()?).option("repl-diskless-sync-delay", "0"),
-        )
-    };
-    let (primary, sentinel) = watched(launch()?)?;
-    let replica = launch()?.start()?;
-    replicate_from(&replica, primary.port())?;
+    let launch = Launch::new(&Make::Dovetail.program()?).option("repl-diskless-sync-delay", "0");
+    let (primary, sentinel) = watched(launch.clone())?;
+    let replica = Node::start(&launch)?;
+    replica.follow(primary.public_address())?;
     await_link(&sentinel, "ok")?;
     primary
         .client()?
@@ -120,9 +115,7 @@ fn only_a_coordinated_failover_needs_the_help_of_the_primary() -> Result<()> {
     listener.read()?;
     ensure!(primary.client()?.say("ROLE")?.items().context("a role")?[0].text() == "master");
     client.expect(&format!("SENTINEL FAILOVER {NAME}"), "+OK\r\n")?;
-    let expected = Value::bulks(&["127.0.0.1", &replica.port().to_string()]);
     until("the replica to take over", || {
-        let ask = format!("SENTINEL GET-MASTER-ADDR-BY-NAME {NAME}");
-        Ok((client.say(&ask)? == expected).then_some(()))
+        Ok((client.named_primary(NAME)? == replica.public_address()).then_some(()))
     })
 }

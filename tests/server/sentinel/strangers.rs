@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dovetail_tests::own_network::{self, Place};
 use dovetail_tests::process::free_port;
 use dovetail_tests::programs::run;
-use dovetail_tests::{Address, Client, Launch, Server};
+use dovetail_tests::{Address, Client, Launch};
 use std::net::Ipv4Addr;
 use std::process::Command;
 
@@ -62,8 +62,8 @@ fn with_outer_address(name: &str, case: fn() -> Result<()>) -> Result<()> {
     case()
 }
 
-fn from_outside(sentinel: &Server) -> Result<Client> {
-    Client::connect(&Address::Tcp((OUTER_IP, sentinel.port()).into()))
+fn from_outside(port: u16) -> Result<Client> {
+    Client::connect(&Address::Tcp((OUTER_IP, port).into()))
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_stranger_may_ask_and_vote_but_not_reconfigure() -> Result<()> {
     let name = "strangers::a_stranger_may_ask_and_vote_but_not_reconfigure";
     with_outer_address(name, || {
         let sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
-        let mut stranger = from_outside(&sentinel)?;
+        let mut stranger = from_outside(sentinel.port())?;
         for command in FOR_OPERATORS {
             let reply = stranger.say(command)?;
             ensure!(reply.text().starts_with("DENIED "), "{command}: {reply}");
@@ -94,7 +94,7 @@ fn a_password_or_an_explicit_choice_admits_remote_operators() -> Result<()> {
             ("protected-mode no", "CLIENT SETNAME operator"),
         ] {
             let sentinel = start_sentinel(Make::Dovetail, &format!("{MONITOR}{line}\n"))?;
-            let mut operator = from_outside(&sentinel)?;
+            let mut operator = from_outside(sentinel.port())?;
             operator.expect(login, OK)?;
             operator.expect("SENTINEL REMOVE db", OK)?;
         }
@@ -103,7 +103,7 @@ fn a_password_or_an_explicit_choice_admits_remote_operators() -> Result<()> {
         let launch = launch.flag("sentinel").env("DOVETAIL_CONTAINER", "yes");
         let mut in_image = launch.spawn(free_port()?)?;
         in_image.wait_log("+monitor")?;
-        from_outside(&in_image)?.expect("SENTINEL REMOVE db", OK)
+        from_outside(in_image.port())?.expect("SENTINEL REMOVE db", OK)
     })
 }
 

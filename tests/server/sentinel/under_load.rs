@@ -1,6 +1,6 @@
 //! The primary fails under load. Clients find its successor, which has every write that the replicas had confirmed.
 
-use crate::group::{Group, Make, Member, OURS, Plan};
+use crate::group::{Group, Make, OURS, Plan};
 use crate::load::{Load, ensure_kept};
 use crate::partition::with_breakable_access;
 use anyhow::{Context as _, Result};
@@ -12,20 +12,20 @@ fn plan() -> Result<Plan> {
 /// Lets the primary fail under load, waits for the failover, and repairs the old primary.
 fn fail_over_under_load(
     plan: Plan,
-    harm: impl FnOnce(&Member) -> Result<()>,
+    harm: impl FnOnce(&mut Group) -> Result<()>,
     heal: impl FnOnce(&mut Group) -> Result<()>,
 ) -> Result<()> {
     let mut group = Group::start(plan)?;
-    let old = group.members[0].at();
+    let old = group.servers.primary.public_address();
 
     // Replication is asynchronous, so only a write that `WAIT` has confirmed must survive.
-    let mut client = group.members[0].server.client()?;
+    let mut client = group.servers.primary.client()?;
     client.expect("SET confirmed x", "+OK\r\n")?;
     client.expect("WAIT 2 0", ":2\r\n")?;
 
     let load = Load::on(&group);
     load.go_on()?;
-    harm(&group.members[0])?;
+    harm(&mut group)?;
     group.replaced(old)?;
     load.go_on()?;
     heal(&mut group)?;
@@ -33,24 +33,26 @@ fn fail_over_under_load(
     load.go_on()?;
     load.end()?;
 
-    let primary = group.member(group.settled()?)?;
+    let primary = group.server(group.settled()?)?;
     ensure_kept(&["confirmed".to_owned()], primary).with_context(|| group.logs())
 }
 
 #[test]
 fn writes_go_on_if_the_primary_is_killed() -> Result<()> {
-    let start_in_dir = |group: &mut Group| group.start_in_dir(group.members[0].at());
     fail_over_under_load(
         plan()?,
-        |primary| primary.server.signal("KILL"),
-        start_in_dir,
+        |group| group.servers.primary.kill(),
+        |group| group.servers.primary.restart(),
     )
 }
 
 #[test]
 fn writes_go_on_if_the_primary_hangs() -> Result<()> {
-    let go_on = |group: &mut Group| group.members[0].server.signal("CONT");
-    fail_over_under_load(plan()?, |primary| primary.server.signal("STOP"), go_on)
+    fail_over_under_load(
+        plan()?,
+        |group| group.servers.primary.pause(),
+        |group| group.servers.primary.resume(),
+    )
 }
 
 #[test]
@@ -60,7 +62,10 @@ fn writes_go_on_if_the_primary_is_cut_off_with_its_clients() -> Result<()> {
         let plan = plan()?
             .option("bind", "127.0.0.1 127.0.0.2")
             .accessed_by(access);
-        let heal = |group: &mut Group| group.members[0].access.cut(false);
-        fail_over_under_load(plan, |primary| primary.access.cut(true), heal)
+        fail_over_under_load(
+            plan,
+            |group| group.access.cut(true),
+            |group| group.access.cut(false),
+        )
     })
 }

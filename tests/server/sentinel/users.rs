@@ -1,15 +1,15 @@
 //! Users of a sentinel, whose rules name the commands of sentinels.
 
-use crate::group::{Make, NAME, field, restart_sentinel, start_sentinel};
+use crate::group::{Make, NAME, field, start_sentinel};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::process::free_port;
-use dovetail_tests::{Client, Launch, Server, until};
+use dovetail_tests::{Client, Launch, Node, until};
 use std::fs;
 
 const MONITOR: &str = "bind 127.0.0.1\nsentinel monitor db 127.0.0.1 1 1\n";
 
 /// A client that has logged in.
-fn login(sentinel: &Server, user: &str, password: &str) -> Result<Client> {
+fn login(sentinel: &Node, user: &str, password: &str) -> Result<Client> {
     let mut client = sentinel.client()?;
     client.expect(&format!("AUTH {user} {password}"), "+OK\r\n")?;
     Ok(client)
@@ -78,7 +78,7 @@ fn users_may_do_what_their_rules_allow() -> Result<()> {
 
 #[test]
 fn new_rules_apply_at_once_and_survive_a_restart() -> Result<()> {
-    let sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
+    let mut sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
     let mut admin = sentinel.client()?;
     admin.expect(
         "ACL SETUSER app on >secret allchannels +subscribe +ping",
@@ -97,14 +97,12 @@ fn new_rules_apply_at_once_and_survive_a_restart() -> Result<()> {
     let rules = admin.say("ACL LIST")?;
 
     let path = sentinel.dir().join("server.conf");
-    let port = sentinel.port();
     let file = fs::read_to_string(path)?;
     ensure!(
         file.contains("\nuser app on ") && !file.contains("secret"),
         "{file}"
     );
-    sentinel.signal("KILL")?;
-    let sentinel = restart_sentinel(Make::Dovetail, sentinel.into_dir(), port)?;
+    sentinel.restart()?;
     let mut admin = sentinel.client()?;
     ensure!(admin.say("ACL LIST")? == rules, "the rules are unchanged");
     let mut app = login(&sentinel, "app", "secret")?;
@@ -180,7 +178,7 @@ fn sentinels_log_in_to_each_other_as_users() -> Result<()> {
 
 /// Waits until a sentinel has `count` connections to `node`, all as `user` and none among `former`. Returns their IDs.
 fn await_connections(
-    node: &Server,
+    node: &Node,
     count: usize,
     user: &str,
     former: &[String],
@@ -201,12 +199,10 @@ fn await_connections(
 
 #[test]
 fn setting_credentials_replaces_the_connections_to_the_servers() -> Result<()> {
-    let launch = || Ok::<_, anyhow::Error>(Launch::new(&Make::Dovetail.program()?));
-    let servers = [launch()?.start()?, launch()?.start()?];
-    let [primary, replica] = servers.each_ref().map(Server::port);
-    servers[1]
-        .client()?
-        .expect(&format!("REPLICAOF 127.0.0.1 {primary}"), "+OK\r\n")?;
+    let launch = Launch::new(&Make::Dovetail.program()?);
+    let servers = [Node::start(&launch)?, Node::start(&launch)?];
+    let [primary, replica] = servers.each_ref().map(Node::port);
+    servers[1].follow(servers[0].public_address())?;
     let file = format!(
         "bind 127.0.0.1\nsentinel monitor db 127.0.0.1 {primary} 2\nsentinel known-replica db 127.0.0.1 {replica}\n"
     );
