@@ -3,10 +3,9 @@
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use crate::dataset::fill;
-use crate::durable::field;
 use crate::setup::by_depth;
 use crate::{Client, Launch, Server};
 
@@ -67,8 +66,7 @@ pub fn write_ballast(server: &Server) -> Result<()> {
 /// # Errors
 /// When there is no such number.
 pub fn counter(server: &Server, name: &str) -> Result<u64> {
-    let text = field(&mut server.client()?, name)?;
-    text.parse().with_context(|| format!("{name} is {text:?}"))
+    server.client()?.info()?.number(name)
 }
 
 /// Checks that most of the ballast is cold.
@@ -86,7 +84,9 @@ pub fn ensure_mostly_cold(server: &Server) -> Result<()> {
 /// # Errors
 /// When the files cannot be written.
 pub fn damage_cold_values(server: &Server) -> Result<()> {
-    crate::durable::await_field(&mut server.client()?, "tiered_pending_stash_bytes", "0")?;
+    server
+        .client()?
+        .await_field("tiered_pending_stash_bytes", "0")?;
     for entry in fs::read_dir(server.dir().join("tiered"))? {
         let mut file = OpenOptions::new().write(true).open(entry?.path())?;
         let len = usize::try_from(file.metadata()?.len())?;

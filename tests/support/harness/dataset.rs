@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
-use crate::deadline::until;
 use crate::oracle::{NewerServer, launch_redis7};
 use crate::process::{Launch, Server};
 use crate::setup::is_long;
@@ -312,8 +311,9 @@ pub fn change(server: &Server) -> Result<()> {
         .collect();
     run(&mut client, &words)?;
     // Redis 8 logs this as a command with field expiry, which older servers do not know.
-    let info = client.say("INFO server")?.text();
-    if info.contains("server_name:dovetail") || !info.contains("redis_version:8.") {
+    let info = client.info_of("server")?;
+    if info.get("server_name") == Some("dovetail") || !info.text("redis_version")?.starts_with("8.")
+    {
         run(
             &mut client,
             &[command(&["HINCRBYFLOAT", "hash", "new", "3.25"])],
@@ -368,10 +368,7 @@ fn serve_blocked(server: &Server, client: &mut Client) -> Result<()> {
     ] {
         let mut waiting = server.client()?;
         waiting.send(&wait.split(' ').collect::<Vec<_>>())?;
-        until("a blocked client", || {
-            let info = client.say("INFO clients")?.text();
-            Ok(info.contains("blocked_clients:1").then_some(()))
-        })?;
+        client.await_field("blocked_clients", "1")?;
         let reply = client.say(push)?;
         ensure!(!reply.is_error(), "{push}: {reply}");
         let reply = waiting.read()?;

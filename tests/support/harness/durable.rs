@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::Client;
 use crate::deadline::{TIMEOUT, until};
-use crate::process::{Launch, Server, TempDir, exit_code, free_port, tail};
+use crate::process::{LOG_FILE, Launch, Server, TempDir, exit_code, free_port, tail};
 use crate::setup::{Setup, is_long, usable_pollers};
 use crate::value::{Value, escape, request};
 
@@ -74,7 +74,7 @@ pub struct Refusal {
 /// When it does neither in time.
 pub fn start_in(launch: &Launch, mut dir: TempDir) -> Result<Start> {
     for _ in 0..5 {
-        fs::remove_file(dir.path().join("stdout.log")).unwrap_or_default();
+        fs::remove_file(dir.path().join(LOG_FILE)).unwrap_or_default();
         let mut server = launch.spawn_in(dir, free_port()?)?;
         let Some(code) = ended_before_ready(&mut server)? else {
             server.wait_ready()?;
@@ -270,12 +270,9 @@ pub fn strings(pairs: &[(&str, &str)]) -> Contents {
 /// # Errors
 /// When a command fails.
 pub fn contents(client: &mut Client) -> Result<Contents> {
-    let keyspace = client.say("INFO keyspace")?.text();
-    let dbs = keyspace
-        .lines()
-        .filter_map(|line| line.strip_prefix("db")?.split_once(':'));
+    let keyspace = client.info_of("keyspace")?;
     let mut all = Contents::new();
-    for (db, _) in dbs {
+    for (db, _) in keyspace.with_prefix("db") {
         client.expect(&format!("SELECT {db}"), "+OK\r\n")?;
         let keys = client.say("KEYS *")?.items().context("KEYS")?;
         let keys: Vec<Vec<u8>> = keys
@@ -441,9 +438,9 @@ pub fn await_field(client: &mut Client, name: &str, value: &str) -> Result<()> {
 /// # Errors
 /// When that takes too long.
 pub fn await_no_child(client: &mut Client) -> Result<()> {
-    await_field(client, "rdb_bgsave_in_progress", "0")?;
-    await_field(client, "aof_rewrite_scheduled", "0")?;
-    await_field(client, "aof_rewrite_in_progress", "0")
+    client.await_field("rdb_bgsave_in_progress", "0")?;
+    client.await_field("aof_rewrite_scheduled", "0")?;
+    client.await_field("aof_rewrite_in_progress", "0")
 }
 
 /// The running child processes of a process, without zombies.
@@ -609,7 +606,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         if entry.file_type()?.is_dir() {
             fs::create_dir(&target)?;
             copy(&entry.path(), &target)?;
-        } else if entry.file_name() != "stdout.log" {
+        } else if entry.file_name() != LOG_FILE {
             fs::copy(entry.path(), target)?;
         }
     }

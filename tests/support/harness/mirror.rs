@@ -1,5 +1,6 @@
 //! A dataset in the shape in which a consumer of change data capture keeps it, so that the two can be compared.
 
+use crate::Info;
 use crate::Value;
 use anyhow::{Context as _, Result, bail, ensure};
 use std::collections::BTreeMap;
@@ -31,11 +32,9 @@ impl Mirror {
     /// # Errors
     /// When a command fails, or another server has had one of the keys.
     pub fn read_server(&mut self, ask: Ask<'_>) -> Result<()> {
-        let info = ask(0, &[b"INFO", b"keyspace"])?.text();
-        let dbs = info
-            .lines()
-            .filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
-        for db in dbs {
+        let info = Info::new(ask(0, &[b"INFO", b"keyspace"])?.text());
+        for (db, _) in info.with_prefix("db") {
+            let db = db.parse()?;
             for name in strings(&ask(db, &[b"KEYS", b"*"])?) {
                 let key = read_key(&mut |command, args| {
                     let reply = ask(db, &[&[command.as_bytes(), &name], args].concat())?;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
 use crate::deadline::until;
-use crate::durable::{contents, ensure_same, field};
+use crate::durable::{contents, ensure_same};
 use crate::process::{Launch, Server, tail};
 
 /// Adds the options that make replication tests fast: full resyncs start without a delay, and the primary
@@ -33,11 +33,10 @@ pub fn replicate_from(replica: &Server, port: u16) -> Result<()> {
 /// # Errors
 /// When it does not in time; the error shows its log.
 pub fn await_replication(replica: &Server) -> Result<()> {
-    let mut client = replica.client()?;
-    until("a link to the primary", || {
-        Ok((field(&mut client, "master_link_status")? == "up").then_some(()))
-    })
-    .with_context(|| format!("the replica's log ends with:\n{}", tail(&replica.log())))
+    replica
+        .client()?
+        .await_field("master_link_status", "up")
+        .with_context(|| format!("the replica's log ends with:\n{}", tail(&replica.log())))
 }
 
 /// The replication id and offset of a server.
@@ -45,9 +44,11 @@ pub fn await_replication(replica: &Server) -> Result<()> {
 /// # Errors
 /// When the connection is gone.
 pub fn stream_position(client: &mut Client) -> Result<(String, u64)> {
-    let id = field(client, "master_replid")?;
-    let offset = field(client, "master_repl_offset")?.parse()?;
-    Ok((id, offset))
+    let info = client.info_of("replication")?;
+    Ok((
+        info.text("master_replid")?.to_owned(),
+        info.number("master_repl_offset")?,
+    ))
 }
 
 /// Waits until all servers have the replication id and offset of the first one.
@@ -64,7 +65,7 @@ pub fn await_same_offset(servers: &[&Server]) -> Result<()> {
                 stream_position(&mut client)?,
                 stream_position(&mut primary)?,
             );
-            let is_up = field(&mut client, "master_link_status")? == "up";
+            let is_up = client.info_of("replication")?.get("master_link_status") == Some("up");
             Ok((is_up && places.0 == places.1).then_some(()))
         });
         reached.with_context(|| {
@@ -130,7 +131,6 @@ pub fn start_chain(launches: &[Launch]) -> Result<Vec<Server>> {
 /// When the cluster does not come up in time.
 pub fn await_cluster(node: &mut Client) -> Result<()> {
     until("the cluster is up", || {
-        let info = node.say("CLUSTER INFO")?;
-        Ok(info.text().contains("cluster_state:ok").then_some(()))
+        Ok((node.cluster_info()?.text("cluster_state")? == "ok").then_some(()))
     })
 }

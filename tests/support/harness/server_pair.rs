@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::Info;
 use crate::client::Client;
 use crate::compare::{exec_mismatch, mismatch};
 use crate::differences::wanted;
@@ -450,7 +451,9 @@ impl ClientPair {
         self.both(&words("DEBUG SLEEP 0.003"))?;
         // In Redis 8, the limit of `embstr` depends on the length of the key.
         let (_, info) = self.both(&words("INFO server"))?;
-        let embeds_keys = info.text().contains("redis_version:8.");
+        let embeds_keys = Info::new(info.text())
+            .text("redis_version")?
+            .starts_with("8.");
         for db in 0..DATABASES {
             let mut found = Vec::new();
             let select = words(&format!("SELECT {db}"));

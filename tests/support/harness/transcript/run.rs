@@ -161,10 +161,10 @@ impl Step {
             let line = list.lines().find(|line| line.contains(&address));
             let has_arrived = line.is_none_or(|line| line.contains(&format!(" cmd={name}")));
             let waits = tiered::is_on()
-                && !observer
-                    .say("INFO tiered")?
-                    .text()
-                    .contains("tiered_clients_waiting:0\r");
+                && observer
+                    .info_of("tiered")?
+                    .number("tiered_clients_waiting")?
+                    > 0;
             Ok((has_arrived && !waits).then_some(()))
         })
     }
