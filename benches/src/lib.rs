@@ -11,6 +11,7 @@ mod benchmarks;
 mod compare;
 mod docs;
 mod escape;
+mod experiment;
 mod list;
 mod load;
 mod measure;

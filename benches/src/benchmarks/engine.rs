@@ -12,8 +12,9 @@ use dovetail_engine::{Engine, options};
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 
-use super::common::{self, BYTES_OR_RANGE, CLIENTS, KEYS, PIPELINE, WORKLOAD};
-use crate::load::{Request, Traffic, ValueSizes};
+use super::common::{BYTES_OR_RANGE, CLIENTS, KEYS, PIPELINE, WORKLOAD};
+use crate::experiment;
+use crate::load::{Request, Traffic};
 use crate::measure::Stats;
 use crate::parameters::{Only, Parameter, Role, parameters};
 use crate::record::{Metric, Row, Unit};
@@ -37,7 +38,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     uses_servers: Only::Never,
     rounds: 1,
     measure: |round| round.measure_reusing(Bench::filled, measure),
-    need: common::need_of_workloads,
+    need: experiment::parameters::need,
     ..Benchmark::DEFAULT
 };
 
@@ -53,7 +54,7 @@ const SPREAD: Metric = Metric::detail("range", Unit::Percent);
 const REQUESTS: usize = 1 << 17;
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
-    let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
+    let mut requests = experiment::load(trial)?.requests();
     let mut chunks = vec![Vec::new(); REQUESTS / trial.get(PIPELINE)];
     let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
     let count = batches.sum::<u64>() as f64;
@@ -87,8 +88,9 @@ const fn conn(slot: u32) -> ConnId {
 impl Bench {
     /// Starts an engine, connects the clients, and writes the data that the workload needs.
     fn filled(trial: Trial<'_>) -> Result<Self> {
+        let load = experiment::load(trial)?;
         ensure!(
-            matches!(common::workload(trial)?.traffic, Traffic::Mix),
+            matches!(load.workload.traffic, Traffic::Mix),
             "only requests and latency run YCSB and recordings"
         );
 
@@ -118,8 +120,8 @@ impl Bench {
             out,
             connections,
         };
-        for (command, times) in common::workload(trial)?.preloads {
-            let request = Request::parse(&command, ValueSizes::of(trial.scenario))?;
+        for (command, times) in load.workload.preloads {
+            let request = Request::parse(&command, load.sizes)?;
             for number in 0..times.with_keys(trial.get(KEYS)) {
                 let mut chunk = Vec::new();
                 request.write_numbered(number, &mut chunk);

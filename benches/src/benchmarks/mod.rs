@@ -11,7 +11,6 @@ mod on_disk;
 pub(crate) mod persistence;
 pub(crate) mod pollers;
 pub(crate) mod real_work;
-pub(crate) mod replay;
 pub(crate) mod replication;
 pub(crate) mod requests;
 mod search;

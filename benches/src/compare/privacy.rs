@@ -17,7 +17,7 @@ impl Benchmark {
     /// What the results show instead of `value`, if the parameter `name` is private.
     fn stand_in(&self, name: &str, value: &str) -> Option<String> {
         let param = self.parameter(name)?;
-        (!param.placeholder.is_empty()).then(|| stand_in(param.placeholder, value))
+        (param.is_private)(value).then(|| stand_in(param.placeholder, value))
     }
 
     pub(super) fn public_scenario(&self, scenario: &Scenario) -> Scenario {

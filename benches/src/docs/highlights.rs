@@ -5,7 +5,8 @@ use anyhow::{Context as _, Result};
 use super::conditions_of;
 use super::published::Published;
 use crate::benchmarks::expiry::STALL;
-use crate::benchmarks::{real_work, requests};
+use crate::benchmarks::real_work;
+use crate::experiment::metrics;
 use crate::measure::is_noise;
 use crate::notes::Results;
 use crate::record::{Metric, Row, Section, Unit, distinct};
@@ -36,8 +37,8 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "Transaction of five writes, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=transaction pipeline=16", metric: real_work::CPU },
     Highlight { title: "One of 10,000 sorted sets, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=feeds pipeline=16", metric: real_work::CPU },
     Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash", metric: real_work::MEMORY },
-    Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: requests::CPU },
-    Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: requests::CPU },
+    Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: metrics::CPU },
+    Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: metrics::CPU },
     Highlight { title: "{rate} pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "workload=set", metric: P50 },
     Highlight { title: "300,000 keys expire at once (longest stall, ms)", section: "expiry", selector: "jitter=0", metric: STALL },
     Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },

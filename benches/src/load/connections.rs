@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result, bail, ensure};
 use dovetail_backends::poller::Standard;
+use dovetail_backends::sys::process::{descriptors_in_use, raise_descriptor_limit};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{self, Event, OpenOptions, Poller as _, Switchable as _};
@@ -24,6 +25,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const LONG_WAIT: Micros = Micros::from_secs(1);
 /// The most connection attempts at the same time. It must stay below the listen backlog of every server.
 const MAX_CONNECTING: usize = 100;
+/// The files that this process may open while the connections last.
+const SPARE_DESCRIPTORS: usize = 1_000;
 
 /// An event on one connection. The first field is the index of the connection.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +70,22 @@ impl Connections {
     /// Opens `count` connections, a limited number at a time. All have finished their handshakes and logins.
     pub(super) fn open(endpoint: impl Into<Endpoint>, count: usize) -> Result<Self> {
         let endpoint = endpoint.into();
+        // The reply proves that the server has finished the handshake, too.
+        Self::open_with(&endpoint, count, endpoint.tls.is_some())
+    }
+
+    /// Like [`Self::open`], and each has got a reply. So the server has accepted them all, and its listen backlog never overflows.
+    pub(super) fn open_accepted(endpoint: impl Into<Endpoint>, count: usize) -> Result<Self> {
+        Self::open_with(&endpoint.into(), count, true)
+    }
+
+    fn open_with(endpoint: &Endpoint, count: usize, sends_ping: bool) -> Result<Self> {
+        let mut greeting = endpoint.login.commands();
+        greeting.extend(sends_ping.then(|| vec!["PING".to_owned()]));
+
         let nodes = endpoint.nodes.len();
         let total = count * nodes;
+        raise_descriptor_limit((descriptors_in_use() + total + SPARE_DESCRIPTORS) as u64)?;
         let mut opened = Self {
             poller: Standard::open(OpenOptions::expecting(total))?,
             sockets: Vec::with_capacity(total),
@@ -93,10 +110,10 @@ impl Connections {
                 });
             }
             opened.await_connected(opened.sockets.len() - first)?;
-            opened.log_in(&endpoint, first)?;
+            opened.greet(&greeting, first)?;
         }
 
-        opened.cluster = Router::of(&endpoint)?.map(|router| {
+        opened.cluster = Router::of(endpoint)?.map(|router| {
             Box::new(Cluster {
                 router,
                 nodes,
@@ -117,8 +134,7 @@ impl Connections {
                         result?;
                         pending -= 1;
                     }
-                    Event::Closed { result, .. } => bail!("a connection ended: {result:?}"),
-                    Event::EndOfInput { .. } => bail!("the server closed a connection"),
+                    Event::Closed { .. } | Event::EndOfInput { .. } => bail!(self.refusal()),
                     _ => {}
                 }
             }
@@ -126,17 +142,11 @@ impl Connections {
         Ok(())
     }
 
-    /// Makes the TLS handshakes and the logins of the sockets from `first` on.
-    fn log_in(&mut self, endpoint: &Endpoint, first: usize) -> Result<()> {
-        let mut commands = endpoint.login.commands();
-        if endpoint.tls.is_some() {
-            // Its reply proves that the server has finished the handshake, too.
-            commands.push(vec!["PING".to_owned()]);
-        }
-
+    /// Makes the TLS handshakes of the sockets from `first` on, and sends them the `commands`.
+    fn greet(&mut self, commands: &[Vec<String>], first: usize) -> Result<()> {
         let sockets = first..self.sockets.len();
         for socket in &mut self.sockets[sockets.clone()] {
-            for command in &commands {
+            for command in commands {
                 write_request(command, socket.output.tail());
             }
         }
@@ -150,15 +160,24 @@ impl Connections {
             }
             self.await_events(LONG_WAIT)?;
             while let Some(arrival) = self.arrival(&mut counts)? {
-                if let Some(error) = &counts.first_error {
-                    bail!(login_failure(error));
-                }
-                if let Arrival::End(_) = arrival {
-                    bail!("the server closed a connection during its handshake or login");
+                match (&counts.first_error, arrival) {
+                    (Some(error), _) if !error.starts_with("ERR max number of clients") => {
+                        bail!(login_failure(error))
+                    }
+                    (Some(_), _) | (_, Arrival::End(_)) => bail!(self.refusal()),
+                    (None, Arrival::Replies(..)) => {}
                 }
             }
         }
         Ok(())
+    }
+
+    fn refusal(&self) -> String {
+        format!(
+            "the server closed a connection while {} were being opened. It may have reached `maxclients`, which its limit of open \
+             files can lower",
+            self.sockets.len()
+        )
     }
 
     /// The buffer for the next requests of a connection.

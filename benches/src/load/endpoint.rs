@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::socket::set_abort_on_close;
 use dovetail_testkit::Client as Connection;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -118,8 +120,25 @@ impl Endpoint {
 
     /// Opens a blocking connection to `node`, and logs in.
     pub(super) fn connect(&self, node: &Node) -> Result<Connection> {
+        self.connect_with(node, |_| Ok(()))
+    }
+
+    /// Like [`Self::connect`] to the first node, for a connection that ends with a reset. After an orderly close, its port would stay
+    /// in `TIME_WAIT`, and a long run would use up all ports.
+    pub(super) fn connect_briefly(&self) -> Result<Connection> {
+        self.connect_with(&self.nodes[0], |socket| {
+            Ok(set_abort_on_close(socket.as_fd())?)
+        })
+    }
+
+    fn connect_with(
+        &self,
+        node: &Node,
+        prepare: fn(&TcpStream) -> Result<()>,
+    ) -> Result<Connection> {
         let open = || {
             let socket = TcpStream::connect_timeout(&node.addr, CONNECT_TIMEOUT)?;
+            prepare(&socket)?;
             Connection::over(socket, self.session(node)?, REPLY_TIMEOUT)
         };
         let mut connection = open().with_context(|| format!("connecting to {}", node.addr))?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use rand_distr::Zipf;
 
 use crate::parameters::rounded_down;
 
@@ -28,7 +29,7 @@ pub(crate) enum Distribution {
     Uniform,
     /// The key of rank r has a probability proportional to r^-theta.
     Zipf {
-        /// The skew, which must not be 1. YCSB uses 0.99.
+        /// The skew. YCSB uses 0.99.
         theta: f64,
     },
 }
@@ -41,8 +42,8 @@ impl FromStr for Distribution {
             ("uniform", "") => Ok(Self::Uniform),
             ("zipf", "") => Ok(Self::Zipf { theta: 0.99 }),
             ("zipf", skew) => match skew.parse() {
-                Ok(theta) if theta > 0.0 && theta < 1.0 => Ok(Self::Zipf { theta }),
-                _ => bail!("'{skew}': the skew of zipf must be between 0 and 1"),
+                Ok(theta @ 0.0..=3.0) => Ok(Self::Zipf { theta }),
+                _ => bail!("'{skew}': the skew of zipf must be between 0 and 3"),
             },
             _ => bail!("'{text}' is not uniform, zipf or zipf:THETA"),
         }
@@ -73,14 +74,10 @@ impl KeyStream {
     /// A stream over `keys` keys (at least one). The same seed gives the same stream.
     pub(crate) fn new(distribution: Distribution, keys: u32, seed: u64) -> Self {
         let keys = keys.max(1);
-        let mut rng = SmallRng::seed_from_u64(seed);
         let source = match distribution {
-            Distribution::Uniform => Source::Uniform(rng),
+            Distribution::Uniform => Source::Uniform(SmallRng::seed_from_u64(seed)),
             Distribution::Zipf { theta } => {
-                let zipf = Zipf::new(keys, theta);
-                let stride = coprime_stride(keys);
-                let draw = |_| scatter(zipf.rank(rng.random::<f64>()), stride, keys);
-                let draws = (0..POOL_DRAWS).map(draw).collect();
+                let draws = zipf_keys(keys, theta, seed).take(POOL_DRAWS).collect();
                 Source::Pool { draws, at: 0 }
             }
         };
@@ -137,62 +134,13 @@ fn scale(draw: u32, count: u32) -> u32 {
     u32::try_from(scaled).expect("a product of two 32-bit numbers shifted by 32")
 }
 
-/// Draws ranks from a Zipf distribution with the closed formula of Gray et al. (SIGMOD 1994), as YCSB does.
-#[derive(Debug)]
-pub(super) struct Zipf {
-    ranks: u64,
-    theta: f64,
-    /// The sum of `rank^-theta` over all ranks.
-    zeta: f64,
-    second: f64,
-    eta: f64,
-}
-
-impl Zipf {
-    /// Takes one sum over all ranks.
-    pub(super) fn new(ranks: u32, theta: f64) -> Self {
-        let mut zipf = Self::with_zeta(1, theta, 1.0);
-        zipf.grow_to(ranks.into());
-        zipf
-    }
-
-    pub(super) fn with_zeta(ranks: u64, theta: f64, zeta: f64) -> Self {
-        let second = 0.5_f64.powf(theta);
-        let eta = (1.0 - (2.0 / ranks as f64).powf(1.0 - theta)) / (1.0 - (1.0 + second) / zeta);
-        Self {
-            ranks,
-            theta,
-            zeta,
-            second,
-            eta,
-        }
-    }
-
-    /// Adds ranks until there are `ranks`.
-    pub(super) fn grow_to(&mut self, ranks: u64) {
-        if ranks > self.ranks {
-            let more = (self.ranks + 1..=ranks).map(|rank| (rank as f64).powf(-self.theta));
-            *self = Self::with_zeta(ranks, self.theta, self.zeta + more.sum::<f64>());
-        }
-    }
-
-    /// The rank, from 0, for a random number between 0 and 1.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the rank is rounded down, and the cast saturates"
-    )]
-    pub(super) fn rank(&self, draw: f64) -> u64 {
-        let scaled = draw * self.zeta;
-        if scaled < 1.0 || self.ranks == 1 {
-            return 0;
-        }
-        if scaled < 1.0 + self.second || self.ranks == 2 {
-            return 1;
-        }
-        let share = (self.eta * draw - self.eta + 1.0).powf(1.0 / (1.0 - self.theta));
-        ((self.ranks as f64 * share) as u64).min(self.ranks - 1)
-    }
+/// Endless draws among `keys` keys, of which that of rank r has a probability proportional to r^-theta.
+pub(crate) fn zipf_keys(keys: u32, theta: f64, seed: u64) -> impl Iterator<Item = u32> {
+    let ranks = Zipf::new(f64::from(keys), theta).expect("at least one key, and no negative skew");
+    let stride = coprime_stride(keys);
+    SmallRng::seed_from_u64(seed)
+        .sample_iter(ranks)
+        .map(move |rank| scatter(u64::from(rounded_down(rank)) - 1, stride, keys))
 }
 
 /// Maps a popularity rank to a key number, so that hot keys are not neighbours. No two ranks get the same number.
@@ -275,25 +223,26 @@ mod tests {
     }
 
     #[test]
-    fn zipf_shares_follow_the_power_law() {
-        let mut counts = counts(Distribution::Zipf { theta: 0.99 }, 1000, 400_000);
-        counts.sort_unstable_by(|a, b| b.cmp(a));
-        let zeta: f64 = (1..=1000).map(|rank| f64::from(rank).powf(-0.99)).sum();
-        let hottest = counts[0] as f64 / 400_000.0;
-        assert!(
-            (hottest - 1.0 / zeta).abs() < 0.01,
-            "{hottest} against {}",
-            1.0 / zeta
-        );
-        let tenth = counts[..100].iter().sum::<usize>() as f64 / 400_000.0;
-        let expected = (1..=100)
-            .map(|rank| f64::from(rank).powf(-0.99))
-            .sum::<f64>()
-            / zeta;
-        assert!(
-            (tenth - expected).abs() < 0.03,
-            "{tenth} against {expected}"
-        );
+    fn each_of_the_first_ranks_has_its_share_of_a_zipf_distribution() {
+        const DRAWS: u32 = 100_000;
+        for theta in [0.6, 1.0, 1.5] {
+            let mut counts = [0_u32; 1000];
+            for key in zipf_keys(1000, theta, 7).take(DRAWS as usize) {
+                counts[key as usize] += 1;
+            }
+
+            let weight = |rank: u32| f64::from(rank).powf(-theta);
+            let total: f64 = (1..=1000).map(weight).sum();
+            for rank in 1..=10 {
+                let key = scatter(u64::from(rank - 1), coprime_stride(1000), 1000);
+                let expected = f64::from(DRAWS) * weight(rank) / total;
+                let error = f64::from(counts[key as usize]) - expected;
+                assert!(
+                    error.abs() < 4.0 * expected.sqrt(),
+                    "{theta}, {rank}: {error}"
+                );
+            }
+        }
     }
 
     #[test]
@@ -328,7 +277,7 @@ mod tests {
         let parse = |text: &str| text.parse::<Distribution>().unwrap();
         assert_eq!(parse("zipf"), Distribution::Zipf { theta: 0.99 });
         assert_eq!(parse("uniform"), Distribution::Uniform);
-        assert!("zipf:1".parse::<Distribution>().is_err());
+        assert!("zipf:-1".parse::<Distribution>().is_err());
         assert!("normal".parse::<Distribution>().is_err());
     }
 }

@@ -2,7 +2,9 @@
 //! numbers, and the values if their sizes vary.
 
 use std::io::Write as _;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rand::rngs::SmallRng;
@@ -11,6 +13,9 @@ use rand::{RngExt, SeedableRng as _};
 
 use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
 use super::sizes::ValueSizes;
+use super::source::{Batch, Endless, Source};
+use crate::measure::Recorder;
+use crate::record::distinct;
 
 /// A number in a request that is filled in anew each time the request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +131,7 @@ impl Request {
     }
 
     /// Whether the request has the number of a key.
-    pub(super) fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.digits
             .iter()
             .any(|digits| digits.1 == Placeholder::Key)
@@ -280,13 +285,36 @@ pub(crate) enum MixOrder {
     AsGiven,
 }
 
+/// One command of a mix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Share {
+    /// The name under which its latencies are recorded.
+    pub(crate) name: String,
+    pub(crate) request: Request,
+    pub(crate) weight: u32,
+}
+
+impl Share {
+    /// A share with the name of its command.
+    pub(crate) fn new(request: Request, weight: u32) -> Self {
+        Self {
+            name: String::from_utf8_lossy(request.command_name()).to_lowercase(),
+            request,
+            weight,
+        }
+    }
+}
+
 /// An endless sequence of requests. It cycles through encoded batches, in which each command has its share of the
 /// mix, and fills in new keys each time.
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
     batches: Vec<Request>,
     /// The number of requests in each batch.
-    depth: u64,
+    depth: usize,
+    names: Vec<String>,
+    /// For each request of all batches, the position of its name.
+    commands: Vec<u8>,
     next: usize,
     keys: KeyStream,
     /// It is apart from `keys`, so that a range of sizes does not change which keys are drawn.
@@ -296,7 +324,7 @@ pub(crate) struct Requests {
 impl Requests {
     /// Makes batches of `depth` requests, in which the share of each request follows its weight in `mix`.
     pub(crate) fn new(
-        mix: &[(Request, u32)],
+        mix: &[Share],
         order: MixOrder,
         depth: usize,
         keys: KeyStream,
@@ -310,14 +338,21 @@ impl Requests {
         }
 
         let mut batches = vec![Request::default(); indices.len() / gcd(indices.len(), depth)];
+        let names = distinct(mix.iter().map(|share| share.name.clone()));
+        let mut commands = Vec::new();
         for (position, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
-            batches[position / depth].append(&mix[index].0);
+            let Share { name, request, .. } = &mix[index];
+            batches[position / depth].append(request);
+            let command = names.iter().take_while(|other| *other != name).count();
+            commands.push(u8::try_from(command).expect("there are fewer than 256 named commands"));
         }
 
         let next = rng.random_range(0..batches.len());
         Self {
             batches,
-            depth: depth as u64,
+            depth,
+            names,
+            commands,
             next,
             keys,
             size_rng: SmallRng::from_rng(&mut rng),
@@ -332,25 +367,56 @@ impl Requests {
         keys: u32,
         seed: u64,
     ) -> Result<Self> {
-        let mix = [(Request::parse(command, sizes)?, 1)];
+        let mix = [Share::new(Request::parse(command, sizes)?, 1)];
         let keys = KeyStream::new(Distribution::Uniform, keys, seed);
         Ok(Self::new(&mix, MixOrder::AsGiven, depth, keys, seed))
-    }
-
-    /// The number of requests in each batch.
-    pub(super) fn depth(&self) -> u64 {
-        self.depth
     }
 
     /// Appends the next batch to `out`, and returns the number of its requests.
     #[inline]
     pub(crate) fn write_batch(&mut self, out: &mut Vec<u8>) -> u64 {
+        let id = self.skip();
+        self.batches[id].write_with(&mut self.keys, &mut self.size_rng, out);
+        self.depth as u64
+    }
+}
+
+impl Source for Requests {
+    fn recorder(&self) -> Recorder {
+        Recorder::of(&self.names)
+    }
+
+    fn write(&mut self, _connection: usize, out: &mut Vec<u8>) -> Option<Batch> {
+        self.write_batch(out);
+        Some(Batch {
+            id: self.next,
+            requests: self.depth,
+        })
+    }
+
+    fn record(&self, id: usize, requests: Range<usize>, latency: Duration, into: &mut Recorder) {
+        let commands = &self.commands[id * self.depth..][requests];
+        for command in (0..=u8::MAX).take(self.names.len()) {
+            let count = memchr::memchr_iter(command, commands).count();
+            if count > 0 {
+                into.record(command.into(), latency, count as u64);
+            }
+        }
+    }
+}
+
+impl Endless for Requests {
+    fn depth(&self) -> usize {
+        self.depth
+    }
+
+    #[inline]
+    fn skip(&mut self) -> usize {
         self.next += 1;
         if self.next >= self.batches.len() {
             self.next = 0;
         }
-        self.batches[self.next].write_with(&mut self.keys, &mut self.size_rng, out);
-        self.depth
+        self.next
     }
 }
 
@@ -366,10 +432,13 @@ pub(crate) fn value(bytes: usize) -> String {
 }
 
 /// The indices of the requests in the mix, each repeated according to its weight.
-fn weighted_indices(mix: &[(Request, u32)]) -> Vec<usize> {
+fn weighted_indices(mix: &[Share]) -> Vec<usize> {
     let mut weights = 0;
     let mut bytes = 0;
-    for (request, weight) in mix {
+    for Share {
+        request, weight, ..
+    } in mix
+    {
         weights += *weight as usize;
         bytes += *weight as usize * request.bytes.len();
     }
@@ -378,7 +447,7 @@ fn weighted_indices(mix: &[(Request, u32)]) -> Vec<usize> {
         _ => RING_REQUESTS.div_ceil(weights.max(1)),
     };
     let repeats = wanted.min(RING_BYTES / bytes.max(1)).max(1);
-    let repeated = |index: usize| std::iter::repeat_n(index, mix[index].1 as usize * repeats);
+    let repeated = |index: usize| std::iter::repeat_n(index, mix[index].weight as usize * repeats);
     (0..mix.len()).flat_map(repeated).collect()
 }
 
@@ -392,7 +461,11 @@ mod tests {
 
     fn ring(mix: &[(Request, u32)], depth: usize, order: MixOrder) -> Requests {
         let keys = KeyStream::new(Distribution::Uniform, 1, 5);
-        Requests::new(mix, order, depth, keys, 5)
+        let mix: Vec<_> = mix
+            .iter()
+            .map(|(request, weight)| Share::new(request.clone(), *weight))
+            .collect();
+        Requests::new(&mix, order, depth, keys, 5)
     }
 
     fn ping() -> Request {
@@ -485,7 +558,7 @@ mod tests {
     }
 
     fn sizes(range: &str) -> ValueSizes {
-        ValueSizes::of(&crate::parameters::scenario(&format!("bytes={range}")))
+        <ValueSizes as crate::parameters::Value>::parse(range).unwrap()
     }
 
     /// The arguments of each request. Fails unless all have their announced lengths.
@@ -575,7 +648,7 @@ mod tests {
             let mut all = 0;
             for batch in &ring.batches {
                 let requests = batch.bytes.split(|&byte| byte == b'*').count() - 1;
-                assert_eq!((requests, ring.depth), (depth, depth as u64));
+                assert_eq!((requests, ring.depth), (depth, depth));
                 gets += batch.digits.len();
                 all += depth;
             }

@@ -1,16 +1,10 @@
-//! The schedule of an open loop: when each request is due, and what became of the requests.
+//! The schedule of an open loop: when each request is due.
 
 use std::time::Duration;
 
-use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-
-use super::generator::Outcome;
-use crate::measure::{Latencies, ThreadClock};
-
-/// A run is saturated if its throughput is below this share of the offered load.
-const SUSTAINED: f64 = 0.95;
+use rand_distr::Exp1;
 
 /// The arrival process of an open loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,61 +35,12 @@ impl Schedule {
         let end = self.length.as_secs_f64();
         std::iter::from_fn(move || {
             gaps += match self.arrivals {
-                Arrivals::Poisson => -(1.0 - rng.random::<f64>()).ln(),
+                Arrivals::Poisson => rng.sample::<f64, _>(Exp1),
                 Arrivals::Uniform => 1.0,
             };
             let due = gaps * mean_gap;
             (due <= end).then(|| Duration::from_secs_f64(due))
         })
-    }
-}
-
-/// The result of an open loop. Its latencies count from the time at which a request was due.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct OpenOutcome {
-    /// The answered requests. The latencies also have the unanswered ones, with the time that they had waited.
-    pub(crate) outcome: Outcome,
-    /// The length of the schedule.
-    pub(crate) length: Duration,
-    /// Requests that still waited for a connection when the run was given up.
-    pub(crate) unanswered: u64,
-    /// Whether requests waited for a connection during all of the last quarter of the schedule.
-    pub(crate) has_backlog: bool,
-    /// For each batch, how long after its due time the generator turned to it. The latencies include this delay.
-    pub(crate) lags: Latencies,
-    /// The time that the generator has spent on requests and replies. It polls for the rest of the time.
-    pub(crate) busy: Duration,
-    /// The time in which the generator was ready to run, but another thread had its core.
-    pub(crate) preempted: Duration,
-}
-
-impl OpenOutcome {
-    /// Runs an open loop in this thread, and fills in [`Self::preempted`].
-    pub(crate) fn of(run: impl FnOnce() -> Result<Self>) -> Result<Self> {
-        let clock = ThreadClock::of_this_thread()?;
-        let before = clock.times()?;
-        let mut run = run()?;
-        run.preempted = Duration::from_nanos(clock.times()?.since(before).wait_ns);
-        Ok(run)
-    }
-
-    /// Requests that became due, per second.
-    pub(crate) fn offered(&self) -> f64 {
-        (self.outcome.requests + self.unanswered) as f64 / self.length.as_secs_f64()
-    }
-
-    /// Requests answered per second, until the end of the schedule or the last reply.
-    pub(crate) fn achieved(&self) -> f64 {
-        self.outcome.requests as f64 / self.seconds()
-    }
-
-    pub(crate) fn seconds(&self) -> f64 {
-        self.outcome.elapsed.max(self.length).as_secs_f64()
-    }
-
-    /// Whether the queue has grown to the end. The latencies then depend on the length of the run.
-    pub(crate) fn is_saturated(&self) -> bool {
-        self.has_backlog || self.unanswered > 0 || self.achieved() < SUSTAINED * self.offered()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use rand::RngExt;
 
-use crate::parameters::{Scenario, number, range, rounded_down};
+use crate::parameters::{Value, Values, number, range, rounded_down};
 
 /// All sizes from `least` to `most` bytes, including both, with equal probability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,19 +11,18 @@ pub(crate) struct ValueSizes {
     pub(super) most: usize,
 }
 
-impl ValueSizes {
-    /// The sizes that the parameter `bytes` names.
-    pub(crate) fn of(scenario: &Scenario) -> Self {
-        let text = scenario.given("bytes").unwrap_or_default();
-        match range(text) {
-            Some([least, most]) => Self {
-                least: rounded_down(least) as usize,
-                most: rounded_down(most) as usize,
-            },
-            None => (number(text).map_or(0, rounded_down) as usize).into(),
-        }
-    }
+impl Value for ValueSizes {
+    type Read<'a> = Self;
+    const VALUES: Values = Values::IntegerOrRange(0.0, 5e8);
 
+    fn parse(text: &str) -> Option<Self> {
+        let bounds = range(text).or_else(|| Some([number(text)?; 2]))?;
+        let [least, most] = bounds.map(|bytes| rounded_down(bytes) as usize);
+        Some(Self { least, most })
+    }
+}
+
+impl ValueSizes {
     pub(super) const fn is_fixed(self) -> bool {
         self.least == self.most
     }

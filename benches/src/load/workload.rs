@@ -4,21 +4,30 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use dovetail_engine::command::spec::Flags;
+use dovetail_engine::command::table::CommandTable;
+use dovetail_engine::commands::FAMILIES;
+use dovetail_engine::core::commands::SERVER_FAMILIES;
+use dovetail_resp::OwnedArgs;
+use dovetail_testkit::Value;
 
 use super::client::SET;
 use super::documents::{flat, nested};
 use super::keys::Distribution;
-use super::recorded::Recording;
-use super::request::{MixOrder, Request};
+use super::recorded::{Recording, WRITES};
+use super::request::{MixOrder, Request, Share};
 use super::sizes::ValueSizes;
 use super::ycsb::{self, CoreWorkload};
+use crate::measure::{Latencies, Recorder};
 use crate::null::can_answer;
-use crate::parameters::Scenario;
-use crate::record::{add_new, distinct};
+use crate::record::add_new;
 
 /// The channel of the workload `pubsub`, and the number of its subscribers.
-pub(crate) const CHANNEL: &str = "news";
-pub(crate) const SUBSCRIBERS: usize = 100;
+pub(super) const CHANNEL: &str = "news";
+pub(super) const SUBSCRIBERS: usize = 100;
+
+/// The mix that has a distribution of keys of its own.
+pub(crate) const SKEWED_MIX: &str = "mixed80:20";
 
 /// How many times a command is sent to fill the server before a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,7 +226,7 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
 /// The named mixes of commands. Each command of a mix counts as one request.
 #[rustfmt::skip]
 const MIXES: &[(&str, &str, MixOrder)] = &[
-    ("mixed80:20", "get:80+set:20", MixOrder::Shuffled),
+    (SKEWED_MIX, "get:80+set:20", MixOrder::Shuffled),
     ("pubsub", "publish", MixOrder::AsGiven),
     // XGROUP SETID rewinds the consumer group, so that it always has entries to read.
     ("xreadgroup10", "xgroup-setid+xreadgroup10", MixOrder::AsGiven),
@@ -238,8 +247,7 @@ pub(crate) enum Traffic {
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     pub(crate) traffic: Traffic,
-    /// The requests of a mix, and their weights.
-    pub(crate) mix: Vec<(Request, u32)>,
+    pub(crate) mix: Vec<Share>,
     pub(crate) order: MixOrder,
     /// The commands that write the workload's data before the load, without duplicates.
     pub(crate) preloads: Vec<(String, Times)>,
@@ -263,7 +271,7 @@ impl Workload {
             mix: Vec::new(),
             order,
             preloads: Vec::new(),
-            distribution: (text == "mixed80:20").then_some(Distribution::Zipf { theta: 0.99 }),
+            distribution: (text == SKEWED_MIX).then_some(Distribution::Zipf { theta: 0.99 }),
             has_subscribers: text == "pubsub",
             has_unknown_commands: matches!(text, "unknown" | "unknown-long"),
         };
@@ -273,7 +281,9 @@ impl Workload {
         } else if is_recording(text) {
             workload.traffic = Traffic::Recorded(Recording::shared(text)?);
         } else if text.contains(' ') || text.bytes().all(|byte| byte.is_ascii_uppercase()) {
-            workload.mix.push((Request::parse(text, sizes)?, 1));
+            workload
+                .mix
+                .push(Share::new(Request::parse(text, sizes)?, 1));
         } else {
             for share in shares.split('+') {
                 workload.add_share(share, sizes)?;
@@ -289,6 +299,40 @@ impl Workload {
         }
     }
 
+    /// Whether each request is one command, and its reply comes on the same connection.
+    pub(super) fn is_plain_mix(&self) -> bool {
+        matches!(self.traffic, Traffic::Mix) && !self.has_subscribers
+    }
+
+    pub(crate) fn has_writes(&self) -> bool {
+        match &self.traffic {
+            Traffic::Mix => self.mix.iter().any(|share| is_write(&share.request)),
+            Traffic::Ycsb(core) => core.writes().next().is_some(),
+            Traffic::Recorded(recording) => recording.writes_per_second() > 0.0,
+        }
+    }
+
+    /// The latencies of the commands that may change data, in a run of this workload.
+    pub(crate) fn writes(&self, run: &Recorder) -> Latencies {
+        run.latencies_of(|command| self.is_write(command))
+    }
+
+    /// The latencies of the other commands.
+    pub(crate) fn reads(&self, run: &Recorder) -> Latencies {
+        run.latencies_of(|command| !self.is_write(command))
+    }
+
+    fn is_write(&self, command: &str) -> bool {
+        match &self.traffic {
+            Traffic::Mix => self
+                .mix
+                .iter()
+                .any(|share| share.name == command && is_write(&share.request)),
+            Traffic::Ycsb(core) => core.writes().any(|name| name == command),
+            Traffic::Recorded(_) => command == WRITES,
+        }
+    }
+
     /// Whether it can use the server of an `earlier` workload. A replay needs a new one, and other directives would change its cost.
     pub(crate) fn can_follow(&self, earlier: &Self) -> bool {
         let leaves_directives = earlier
@@ -300,8 +344,8 @@ impl Workload {
 
     /// Whether the null responder knows the replies to all its requests.
     pub(crate) fn suits_null_responder(&self) -> bool {
-        let mut names = self.mix.iter().map(|share| share.0.command_name());
-        matches!(self.traffic, Traffic::Mix) && !self.has_subscribers && names.all(can_answer)
+        let mut names = self.mix.iter().map(|share| share.request.command_name());
+        self.is_plain_mix() && names.all(can_answer)
     }
 
     /// Whether the workload may read values. Other commands can answer nil as intended, such as SET with NX.
@@ -310,7 +354,7 @@ impl Workload {
             let mut parts = request.command_name().windows(3);
             parts.any(|part| part.eq_ignore_ascii_case(b"GET"))
         };
-        !matches!(self.traffic, Traffic::Mix) || self.mix.iter().any(|share| is_get(&share.0))
+        !matches!(self.traffic, Traffic::Mix) || self.mix.iter().any(|share| is_get(&share.request))
     }
 
     fn add_share(&mut self, share: &str, sizes: ValueSizes) -> Result<()> {
@@ -324,8 +368,11 @@ impl Workload {
         let Ok(weight @ 1..=1000) = weight.parse() else {
             bail!("'{weight}': the weight of {name} must be between 1 and 1000");
         };
-        let request = Request::parse(command, sizes)?;
-        self.mix.push((request, weight));
+        self.mix.push(Share {
+            name: name.to_owned(),
+            request: Request::parse(command, sizes)?,
+            weight,
+        });
         let preloads = preloads.iter().map(|row| (row.0.to_owned(), row.1));
         add_new(&mut self.preloads, preloads);
         Ok(())
@@ -351,71 +398,29 @@ pub(crate) fn names() -> Vec<&'static str> {
 }
 
 /// Whether a value of the parameter `workload` is the path of a recording.
-fn is_recording(text: &str) -> bool {
+pub(crate) fn is_recording(text: &str) -> bool {
     let looks_like_path = text.contains('/') && !text.contains(' ');
     !names().contains(&text) && (looks_like_path || Path::new(text).is_file())
 }
 
-/// Makes the scenarios say what is measured: a parameter gets the value that its workload prescribes, and is left out if
-/// it does not apply.
-pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
-    let fit = |scenario: Scenario| {
-        let text = scenario.given("workload").unwrap_or_default();
-        let field_bytes = ycsb::FIELD_BYTES.to_string();
-        let mut unused = "speed";
-        let mut prescribed = Vec::new();
-        if is_recording(text) {
-            unused = match scenario.given("speed") {
-                Some(_) => "clients bytes keys distribution seconds rate arrivals pipeline",
-                None => "clients bytes keys distribution seconds requests syscalls",
-            };
-        } else if ycsb::named(text).is_some() {
-            unused = "speed distribution";
-            prescribed = vec![("bytes", field_bytes.as_str()), ("pipeline", "1")];
-        } else if text == "mixed80:20" {
-            prescribed = vec![("distribution", "zipf")];
-        }
-
-        let mut scenario = scenario.only(|param| !unused.split(' ').any(|name| name == param));
-        for (param, value) in &mut scenario.0 {
-            if let Some((_, fixed)) = prescribed.iter().find(|(name, _)| name == param) {
-                (*fixed).clone_into(value);
-            }
-        }
-        scenario
+/// Whether a request may change data, according to the engine's command table.
+fn is_write(request: &Request) -> bool {
+    let mut bytes = Vec::new();
+    request.write_numbered(0, &mut bytes);
+    let Ok(Some((command, _))) = Value::decode(&bytes) else {
+        return false;
     };
-    distinct(scenarios.into_iter().map(fit))
-}
+    let argv: Vec<_> = command.elements().iter().filter_map(Value::bytes).collect();
 
-/// Whether the workload of a scenario uses the value that the scenario has for `param`.
-pub(crate) fn obeys(scenario: &Scenario, param: &str) -> bool {
-    let is_kept = fitted(vec![scenario.clone()])[0].given(param) == scenario.given(param);
-    let text = scenario.given("workload").unwrap_or_default();
-    let wants_null = (param, scenario.given(param)) == ("null", Some("yes"));
-    if is_recording(text) || ycsb::named(text).is_some() {
-        return is_kept && !wants_null;
-    }
-    // The measurement reports an invalid workload.
-    let (Ok(workload), Ok(larger)) = (Workload::parse(text, 1), Workload::parse(text, 2)) else {
-        return true;
-    };
-
-    let of_user = scenario
-        .given("preload")
-        .map(|commands| (commands.to_owned(), Times::Keys));
-    let mut preloads = workload.preloads.iter().chain(&of_user);
-    let draws_keys = workload.mix.iter().any(|share| share.0.has_key());
-    match param {
-        _ if !is_kept => false,
-        "bytes" => {
-            workload.mix != larger.mix || preloads.any(|preload| preload.0.contains("__data__"))
-        }
-        "keys" => draws_keys || preloads.any(|preload| preload.1 == Times::Keys),
-        "distribution" => draws_keys,
-        "clients" => !workload.has_subscribers,
-        _ if wants_null => workload.suits_null_responder(),
-        _ => true,
-    }
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, dovetail_engine::MODULES);
+    let id = table.resolve(&OwnedArgs::from_argv(&argv).args());
+    id.is_ok_and(|id| {
+        table
+            .row(id)
+            .spec
+            .flags
+            .intersects(Flags::WRITE | Flags::MAY_REPLICATE)
+    })
 }
 
 #[cfg(test)]
@@ -436,7 +441,7 @@ mod tests {
         let shares: Vec<_> = workload
             .mix
             .iter()
-            .map(|(request, share)| (request.command_name(), *share))
+            .map(|share| (share.request.command_name(), share.weight))
             .collect();
         assert_eq!(shares, [(&b"GET"[..], 7), (b"INCR", 3), (b"SET", 1)]);
         assert_eq!(workload.preloads.len(), 2);
@@ -452,7 +457,7 @@ mod tests {
             let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-", "unknown"];
             let is_answered = !unknown.iter().any(|begin| name.starts_with(begin));
             assert_eq!(
-                can_answer(workload.mix[0].0.command_name()),
+                can_answer(workload.mix[0].request.command_name()),
                 is_answered,
                 "{name}"
             );
@@ -463,21 +468,29 @@ mod tests {
     }
 
     #[test]
-    fn scenario_has_only_the_parameters_that_its_workload_obeys() {
-        let fit = |workload: &str| {
-            let with = |bytes| format!("workload={workload} bytes={bytes} pipeline=4 speed=2");
-            let scenarios = [8, 9].map(|bytes| crate::parameters::scenario(&with(bytes)));
-            Vec::from_iter(fitted(scenarios.into()).iter().map(Scenario::to_string))
-        };
-        assert_eq!(fit("get")[1], "workload=get bytes=9 pipeline=4");
-        assert_eq!(fit("ycsb-a"), ["workload=ycsb-a bytes=100 pipeline=1"]);
-        assert_eq!(fit("./monitor.txt"), ["workload=./monitor.txt speed=2"]);
+    fn writes_are_told_from_reads() {
+        for (text, command, expected) in [
+            ("get+set", "get", false),
+            ("get+set", "set", true),
+            ("lock", "lock-release", true),
+            ("xreadgroup10", "xgroup-setid", true),
+            ("json-get", "json-get", false),
+            ("PING", "ping", false),
+            ("ycsb-e", "scan", false),
+            ("ycsb-e", "insert", true),
+        ] {
+            let workload = Workload::parse(text, 1).unwrap();
+            assert_eq!(workload.is_write(command), expected, "{command}");
+        }
+        for (text, expected) in [("get", false), ("ycsb-c", false), ("ycsb-b", true)] {
+            assert_eq!(Workload::parse(text, 1).unwrap().has_writes(), expected);
+        }
     }
 
     #[test]
     fn user_command_is_accepted_as_a_workload() {
         let workload = Workload::parse("OBJECT ENCODING a/k:__rand__", 16).unwrap();
-        assert_eq!(workload.mix[0].0.command_name(), b"OBJECT");
+        assert_eq!(workload.mix[0].request.command_name(), b"OBJECT");
         assert!(Workload::parse("RANDOMKEY", 16).is_ok());
         assert!(Workload::parse("GET __x__", 16).is_err());
     }

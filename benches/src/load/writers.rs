@@ -7,7 +7,6 @@
 //! an error: the writes that it acknowledged before are the result.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,9 +16,10 @@ use dovetail_base::Micros;
 use dovetail_testkit::value::write_request;
 
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use super::endpoint::Endpoint;
 use super::keys::{DIGITS, write_digits};
 use super::replies::ReplyCounts;
-use crate::measure::Latencies;
+use crate::measure::{Offer, Recorder};
 
 /// The timeout of WAIT, in milliseconds.
 const WAIT_MS: &str = "1000";
@@ -37,14 +37,10 @@ pub(crate) enum Acknowledged {
 pub(crate) struct Written {
     /// The last acknowledged number of each writer; 0 if none was acknowledged.
     pub(crate) last: Vec<u32>,
-    /// How many writes were acknowledged in this run.
-    pub(crate) count: u64,
     /// How many writes were sent in this run.
     pub(crate) sent: u64,
-    /// For each write, the time from sending it to its acknowledgement.
-    pub(crate) latencies: Latencies,
-    /// The time from the start of the run until no more writes were sent.
-    pub(crate) elapsed: Duration,
+    /// The acknowledged writes. The run ends when no more writes are sent.
+    pub(crate) recorder: Recorder,
     /// Writes that the server answered with an error, or that no replica confirmed in time.
     pub(crate) refused: u64,
     /// The error message of the first refused write.
@@ -83,7 +79,7 @@ pub(crate) fn writer_key(writer: usize) -> String {
 impl Writers {
     /// Connects the writers, and encodes the request of each. Only its number changes later.
     pub(crate) fn connect(
-        addr: SocketAddr,
+        endpoint: impl Into<Endpoint>,
         connections: usize,
         acknowledged: Acknowledged,
         rate: u32,
@@ -110,7 +106,7 @@ impl Writers {
         };
 
         Ok(Self {
-            connections: Connections::open(addr, connections)?,
+            connections: Connections::open(endpoint, connections)?,
             writers: (0..connections).map(writer).collect(),
             replies_per_write: 1 + u64::from(sends_wait),
             rate,
@@ -124,10 +120,11 @@ impl Writers {
         let begin = Instant::now();
         let mut written = Written {
             last: vec![0; self.writers.len()],
+            recorder: Recorder::of(["set"]),
             ..Written::default()
         };
         let mut last_event = begin;
-        let mut waiting = 0;
+        let mut waiting = 0_usize;
         // The connections without a write in flight, and since when they have none.
         let mut idle: VecDeque<_> = (0..self.writers.len())
             .map(|index| (index, begin))
@@ -151,8 +148,17 @@ impl Writers {
                 waiting += 1;
             }
 
-            if !is_writing && written.elapsed.is_zero() {
-                written.elapsed = begin.elapsed();
+            if !is_writing && written.recorder.elapsed.is_zero() {
+                let length = begin.elapsed();
+                written.recorder.elapsed = length;
+                // The writes in flight will not count any more, so they are not missing either.
+                written.recorder.offer = (self.rate > 0).then(|| Offer {
+                    length,
+                    requests: (length * self.rate)
+                        .as_secs()
+                        .saturating_sub(waiting as u64),
+                    ..Offer::default()
+                });
             }
             if waiting == 0 && !is_writing {
                 return Ok(written);
@@ -214,15 +220,15 @@ impl Written {
             return;
         }
         self.last[index] = writer.number;
-        self.count += 1;
-        self.latencies.record(now.duration_since(writer.sent), 1);
+        self.recorder.requests += 1;
+        self.recorder.record(0, now - writer.sent, 1);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
-    use std::net::TcpListener;
+    use std::net::{SocketAddr, TcpListener};
     use std::thread;
 
     use super::*;
@@ -253,7 +259,7 @@ mod tests {
     fn writes_acknowledged_before_the_server_closed_the_connection_count() {
         let answers = &["+OK\r\n", "+OK\r\n", "-NOREPLICAS x\r\n"];
         let written = written(answers, Acknowledged::ByReply);
-        assert_eq!((written.last, written.count), (vec![2], 2));
+        assert_eq!((written.last, written.recorder.requests), (vec![2], 2));
         assert_eq!((written.refused, written.closed_connections), (1, 1));
         assert_eq!(written.first_refusal.as_deref(), Some("NOREPLICAS x"));
     }
@@ -263,7 +269,7 @@ mod tests {
         let addr = server(&["+OK\r\n"; 3]);
         let mut writers = Writers::connect(addr, 1, Acknowledged::ByReply, 200).unwrap();
         let written = writers.write_until(&|| false).unwrap();
-        assert_eq!((written.last, written.count), (vec![3], 3));
+        assert_eq!((written.last, written.recorder.requests), (vec![3], 3));
     }
 
     #[test]
@@ -284,6 +290,6 @@ mod tests {
                 looks.get() > 1
             })
             .unwrap();
-        assert_eq!((written.last, written.count), (vec![0], 0));
+        assert_eq!((written.last, written.recorder.requests), (vec![0], 0));
     }
 }

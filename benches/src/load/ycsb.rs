@@ -13,10 +13,11 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::client::Client;
-use super::keys::Zipf;
+use super::source::{Batch, Endless, Source};
+use crate::measure::Recorder;
 
 /// The bytes of each field of a record.
-pub(super) const FIELD_BYTES: usize = 100;
+pub(crate) const FIELD_BYTES: usize = 100;
 const FIELDS: [&str; 10] = [
     "field0", "field1", "field2", "field3", "field4", "field5", "field6", "field7", "field8",
     "field9",
@@ -45,6 +46,18 @@ enum Operation {
     ReadModifyWrite,
 }
 
+impl Operation {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Update => "update",
+            Self::Insert => "insert",
+            Self::Scan => "scan",
+            Self::ReadModifyWrite => "read-modify-write",
+        }
+    }
+}
+
 /// One of the core workloads: a mix of two operations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CoreWorkload {
@@ -54,6 +67,16 @@ pub(crate) struct CoreWorkload {
     operations: [Operation; 2],
     /// Whether the newest records are the most popular ones.
     prefers_latest: bool,
+}
+
+impl CoreWorkload {
+    /// The names of its operations that change a record.
+    pub(super) fn writes(self) -> impl Iterator<Item = &'static str> {
+        self.operations
+            .into_iter()
+            .filter(|operation| !matches!(operation, Operation::Read | Operation::Scan))
+            .map(Operation::name)
+    }
 }
 
 #[rustfmt::skip]
@@ -69,8 +92,66 @@ pub(super) const WORKLOADS: [CoreWorkload; 6] = {
     ]
 };
 
-pub(super) fn named(name: &str) -> Option<CoreWorkload> {
+pub(crate) fn named(name: &str) -> Option<CoreWorkload> {
     WORKLOADS.into_iter().find(|known| known.name == name)
+}
+
+/// YCSB's approximation of a Zipf distribution, by the closed formula of Gray et al. (SIGMOD 1994).
+#[derive(Debug)]
+struct Zipf {
+    ranks: u64,
+    theta: f64,
+    /// The sum of `rank^-theta` over all ranks.
+    zeta: f64,
+    second: f64,
+    eta: f64,
+}
+
+impl Zipf {
+    /// Takes one sum over all ranks.
+    fn new(ranks: u32, theta: f64) -> Self {
+        let mut zipf = Self::with_zeta(1, theta, 1.0);
+        zipf.grow_to(ranks.into());
+        zipf
+    }
+
+    fn with_zeta(ranks: u64, theta: f64, zeta: f64) -> Self {
+        let second = 0.5_f64.powf(theta);
+        let eta = (1.0 - (2.0 / ranks as f64).powf(1.0 - theta)) / (1.0 - (1.0 + second) / zeta);
+        Self {
+            ranks,
+            theta,
+            zeta,
+            second,
+            eta,
+        }
+    }
+
+    /// Adds ranks until there are `ranks`.
+    fn grow_to(&mut self, ranks: u64) {
+        if ranks > self.ranks {
+            let more = (self.ranks + 1..=ranks).map(|rank| (rank as f64).powf(-self.theta));
+            *self = Self::with_zeta(ranks, self.theta, self.zeta + more.sum::<f64>());
+        }
+    }
+
+    /// The rank, from 0, for a random number between 0 and 1.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the rank is rounded down, and the cast saturates"
+    )]
+    fn rank(&self, draw: f64) -> u64 {
+        let scaled = draw * self.zeta;
+        if scaled < 1.0 || self.ranks == 1 {
+            return 0;
+        }
+        if scaled < 1.0 + self.second || self.ranks == 2 {
+            return 1;
+        }
+        let share = (self.eta * draw - self.eta + 1.0).powf(1.0 / (1.0 - self.theta));
+        ((self.ranks as f64 * share) as u64).min(self.ranks - 1)
+    }
 }
 
 /// The next step of a connection after its reply has arrived.
@@ -142,11 +223,47 @@ impl Ycsb {
         })
     }
 
-    /// Begins an operation on a connection: appends its first command to `out`.
-    pub(super) fn begin(&mut self, connection: usize, out: &mut Vec<u8>) {
-        let [first, second] = self.workload.operations;
-        let is_second = self.rng.random::<f64>() >= self.workload.share;
-        let operation = if is_second { second } else { first };
+    /// Chooses a record that exists.
+    fn choose_record(&mut self) -> u64 {
+        if self.workload.prefers_latest {
+            let complete = self.inserting.first().copied().unwrap_or(self.next_record);
+            self.zipf.grow_to(complete);
+            return complete - 1 - self.zipf.rank(self.rng.random());
+        }
+        // YCSB hashes to one number more than it has records, and draws again if it gets that one.
+        loop {
+            let record = hashed(self.zipf.rank(self.rng.random())) % (self.loaded + 1);
+            if record < self.loaded {
+                return record;
+            }
+        }
+    }
+
+    fn write_update(&mut self, record: u64, out: &mut Vec<u8>) {
+        let field = FIELDS[self.rng.random_range(0..FIELDS.len())];
+        self.write_fields(record, &[field], out);
+    }
+
+    fn write_fields(&mut self, record: u64, fields: &[&str], out: &mut Vec<u8>) {
+        let key = key_of(record);
+        let values = Vec::from_iter(fields.iter().map(|_| field_value(&mut self.rng)));
+        let mut args = vec![&b"HMSET"[..], key.as_bytes()];
+        for (field, value) in fields.iter().zip(&values) {
+            args.extend([field.as_bytes(), value]);
+        }
+        write_request(&args, out);
+    }
+}
+
+/// Each operation is a batch, and counts as one request.
+impl Source for Ycsb {
+    fn recorder(&self) -> Recorder {
+        Recorder::of(self.workload.operations.map(Operation::name))
+    }
+
+    fn write(&mut self, connection: usize, out: &mut Vec<u8>) -> Option<Batch> {
+        let id = self.skip();
+        let operation = self.workload.operations[id];
         let record = match operation {
             Operation::Insert => self.next_record,
             _ => self.choose_record(),
@@ -184,17 +301,16 @@ impl Ycsb {
             self.steps.resize(connection + 1, Next::Finish);
         }
         self.steps[connection] = next;
+        Some(Batch { id, requests: 1 })
     }
 
-    /// Takes a part of the reply that a connection waits for.
-    pub(super) fn receive(&mut self, connection: usize, bytes: &[u8]) {
+    fn receive(&mut self, connection: usize, bytes: &[u8]) {
         if let Some(Next::ReadNamed(reply)) = self.steps.get_mut(connection) {
             reply.extend_from_slice(bytes);
         }
     }
 
-    /// Appends the next command of a connection's operation to `out`. Returns false if the operation is complete.
-    pub(super) fn proceed(&mut self, connection: usize, out: &mut Vec<u8>) -> Result<bool> {
+    fn proceed(&mut self, connection: usize, out: &mut Vec<u8>) -> Result<bool> {
         self.steps[connection] = match std::mem::take(&mut self.steps[connection]) {
             Next::Finish => return Ok(false),
             Next::Acknowledge(record) => {
@@ -225,36 +341,15 @@ impl Ycsb {
         };
         Ok(true)
     }
+}
 
-    /// Chooses a record that exists.
-    fn choose_record(&mut self) -> u64 {
-        if self.workload.prefers_latest {
-            let complete = self.inserting.first().copied().unwrap_or(self.next_record);
-            self.zipf.grow_to(complete);
-            return complete - 1 - self.zipf.rank(self.rng.random());
-        }
-        // YCSB hashes to one number more than it has records, and draws again if it gets that one.
-        loop {
-            let record = hashed(self.zipf.rank(self.rng.random())) % (self.loaded + 1);
-            if record < self.loaded {
-                return record;
-            }
-        }
+impl Endless for Ycsb {
+    fn depth(&self) -> usize {
+        1
     }
 
-    fn write_update(&mut self, record: u64, out: &mut Vec<u8>) {
-        let field = FIELDS[self.rng.random_range(0..FIELDS.len())];
-        self.write_fields(record, &[field], out);
-    }
-
-    fn write_fields(&mut self, record: u64, fields: &[&str], out: &mut Vec<u8>) {
-        let key = key_of(record);
-        let values = Vec::from_iter(fields.iter().map(|_| field_value(&mut self.rng)));
-        let mut args = vec![&b"HMSET"[..], key.as_bytes()];
-        for (field, value) in fields.iter().zip(&values) {
-            args.extend([field.as_bytes(), value]);
-        }
-        write_request(&args, out);
+    fn skip(&mut self) -> usize {
+        usize::from(self.rng.random::<f64>() >= self.workload.share)
     }
 }
 
@@ -317,7 +412,7 @@ mod tests {
     /// The commands of the next operation. Each gets `reply`, in two parts.
     fn operation(ycsb: &mut Ycsb, reply: &[u8]) -> Vec<Vec<String>> {
         let mut out = Vec::new();
-        ycsb.begin(0, &mut out);
+        ycsb.write(0, &mut out);
         loop {
             let (first, second) = reply.split_at(reply.len() / 2);
             ycsb.receive(0, first);
@@ -383,7 +478,7 @@ mod tests {
         let newest = |ycsb: &mut Ycsb| (0..500).map(|_| ycsb.choose_record()).max();
         let mut out = Vec::new();
         while ycsb.inserting.is_empty() {
-            ycsb.begin(0, &mut out);
+            ycsb.write(0, &mut out);
         }
         assert!(ycsb.proceed(0, &mut out).unwrap());
         assert_eq!(newest(&mut ycsb), Some(999));

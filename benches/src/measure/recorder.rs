@@ -15,6 +15,8 @@ pub(crate) struct Recorder {
     commands: Vec<(String, Latencies)>,
     /// Requests answered, YCSB operations completed, or messages delivered.
     pub(crate) requests: u64,
+    /// The requests that the server has answered meanwhile for clients that are not measured.
+    pub(crate) unmeasured: u64,
     /// The time from the first request to the last reply.
     pub(crate) elapsed: Duration,
     /// Counts of all replies, including errors.
@@ -91,6 +93,11 @@ impl Recorder {
         self.elapsed = self.elapsed.max(other.elapsed);
         self.counts.add(other.counts);
         self.busy += other.busy;
+    }
+
+    /// All requests that the server has worked on.
+    pub(crate) fn served(&self) -> f64 {
+        (self.requests + self.unmeasured) as f64
     }
 
     /// The length of the run, until the last reply or the end of the schedule.

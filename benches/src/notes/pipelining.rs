@@ -5,7 +5,8 @@ use anyhow::Result;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::common::PIPELINE;
-use crate::benchmarks::requests::{CPU, RTT, THROUGHPUT};
+use crate::experiment::metrics::{CPU, THROUGHPUT};
+use crate::experiment::parameters::RTT;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pipelining",

@@ -4,7 +4,8 @@ use anyhow::Result;
 
 use super::peers::backend_name;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict};
-use crate::benchmarks::requests::{CPU, IDLE};
+use crate::experiment::metrics::CPU;
+use crate::experiment::parameters::IDLE;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pollers",

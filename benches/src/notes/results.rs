@@ -157,7 +157,9 @@ mod tests {
         assert_eq!(text("select"), "it needs at least 5 rounds");
         assert_eq!(text("kqueue"), "'kqueue' was not measured");
         assert_eq!(
-            results.extremes(crate::benchmarks::requests::IDLE).unwrap(),
+            results
+                .extremes(crate::experiment::parameters::IDLE)
+                .unwrap(),
             ("10", "5k")
         );
     }

@@ -26,8 +26,10 @@ pub(crate) struct Parameter<T = ()> {
     pub(crate) role: Role,
     /// The name of another parameter whose default values are dropped if this one is given.
     pub(crate) replaces: &'static str,
-    /// The word that stands for the value in the results, which users share. Empty if they may show the value.
+    /// The word that stands for the value in the results, which users share.
     pub(crate) placeholder: &'static str,
+    /// The values for which that word stands.
+    pub(crate) is_private: fn(&str) -> bool,
     /// When the benchmark uses the parameter. A value that would have no effect is refused.
     pub(crate) only: Only,
     values: Values,
@@ -117,6 +119,7 @@ impl<T: Value> Parameter<T> {
             role: Role::Rows,
             replaces: "",
             placeholder: "",
+            is_private: |_| false,
             only: Only::Always,
             values: T::VALUES,
             value_type: PhantomData,
@@ -189,6 +192,7 @@ impl<T> Parameter<T> {
             role: self.role,
             replaces: self.replaces,
             placeholder: self.placeholder,
+            is_private: self.is_private,
             only: self.only,
             values: self.values,
             value_type: PhantomData,
@@ -236,12 +240,6 @@ impl<T> Parameter<T> {
         self
     }
 
-    /// Allows only whole numbers from `least` to `most`, and ranges of them. See [`range`].
-    pub(crate) const fn ranges_within(mut self, least: f64, most: f64) -> Self {
-        self.values = Values::IntegerOrRange(least, most);
-        self
-    }
-
     /// Allows only percentages from `least` to `most`, with or without `%`.
     pub(crate) const fn percent_within(mut self, least: f64, most: f64) -> Self {
         self.values = Values::Percent(least, most);
@@ -265,6 +263,10 @@ impl<T> Parameter<T> {
         Self { default, ..self }
     }
 
+    pub(crate) const fn with_help(self, help: &'static str) -> Self {
+        Self { help, ..self }
+    }
+
     pub(crate) const fn with_role(self, role: Role) -> Self {
         Self { role, ..self }
     }
@@ -277,8 +279,18 @@ impl<T> Parameter<T> {
 
     /// Keeps the value out of the results.
     pub(crate) const fn private(self, placeholder: &'static str) -> Self {
+        self.private_if(placeholder, |_| true)
+    }
+
+    /// Keeps some values out of the results.
+    pub(crate) const fn private_if(
+        self,
+        placeholder: &'static str,
+        is_private: fn(&str) -> bool,
+    ) -> Self {
         Self {
             placeholder,
+            is_private,
             ..self
         }
     }

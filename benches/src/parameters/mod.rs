@@ -161,12 +161,12 @@ mod tests {
 
     #[test]
     fn ranges_are_checked_and_have_one_spelling() {
-        let bytes = Parameter::<&str>::new("bytes", "1", "").ranges_within(0.0, 1e6);
+        let bytes = Parameter::<crate::load::ValueSizes>::new("bytes", "1", "");
         let values = owned(&["100..4000", "0.1k..4k", "7..7", "16"]);
         assert_eq!(bytes.checked(&values).unwrap(), ["100..4k", "7", "16"]);
 
         for wrong in [
-            "4k..100", "1..", "..1", "1..2M", "0.5..2", "1...4", "1..2..3",
+            "4k..100", "1..", "..1", "1..600M", "0.5..2", "1...4", "1..2..3",
         ] {
             let error = bytes.checked(&owned(&[wrong])).unwrap_err().to_string();
             assert!(error.starts_with(&format!("bytes={wrong} ")), "{error}");

@@ -9,6 +9,7 @@ use super::over_time::OverTime;
 use super::{StoredHistogram, add_new};
 use crate::measure::{Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
+use crate::report::INVALID;
 use crate::server::{Kind, System};
 
 /// The metric that counts the rounds in which a server did not keep up with the offered load.
@@ -240,9 +241,28 @@ impl Row {
             .or_insert(histogram);
     }
 
-    /// Whether the server did not keep up with the offered load in some round.
+    /// Whether the server did not keep up with the offered load in at least half of the rounds. The medians then come from such
+    /// rounds, whereas a single stall does not affect them.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.get(SATURATED_ROUNDS) > Some(0.0)
+        let rounds = self.metrics.iter().map(|series| series.values.len()).max();
+        self.get(SATURATED_ROUNDS)
+            .is_some_and(|saturated| 2.0 * saturated >= rounds.unwrap_or(0) as f64)
+    }
+
+    /// Why no ranking and no verdict may use the row, if that is so.
+    pub(crate) fn flaw(&self) -> Option<&str> {
+        let overload = "the offered rate was not sustained: lower `rate`, or add `clients`";
+        self.invalid
+            .as_deref()
+            .or(self.is_saturated().then_some(overload))
+    }
+
+    /// The word that marks a row with a [flaw](Self::flaw).
+    pub(crate) fn mark(&self) -> Option<&'static str> {
+        match self.invalid {
+            Some(_) => Some(INVALID),
+            None => self.is_saturated().then_some("saturated"),
+        }
     }
 
     /// Adds latencies as details.

@@ -4,7 +4,7 @@ use super::title::without_paths;
 use super::{INVALID, Table, number};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
-use crate::record::row::{GENERATOR_BOUND, SATURATED_ROUNDS};
+use crate::record::row::GENERATOR_BOUND;
 use crate::record::{MetricKind, Row, Scale, Unit, distinct};
 use crate::server::Kind;
 
@@ -79,7 +79,7 @@ pub(crate) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
             stats: Stats::of(values.iter().copied()),
             interval: Interval::of_median(values),
             is_invalid: row.invalid.is_some(),
-            is_saturated: 2.0 * row.get(SATURATED_ROUNDS).unwrap_or(0.0) >= values.len() as f64,
+            is_saturated: row.is_saturated(),
             is_generator_bound: metric.kind == MetricKind::HigherIsBetter
                 && row.notes.iter().any(|note| note == GENERATOR_BOUND),
         })
@@ -359,7 +359,7 @@ mod tests {
         rows[2].invalidate("errors");
         assert_eq!(lines(&rows)[0], "|best|dovetail|redis|redis-8");
         let mut rows = servers(5);
-        rows[1].put(SATURATED_ROUNDS, 5.0);
+        rows[1].put(crate::record::row::SATURATED_ROUNDS, 5.0);
         assert_eq!(lines(&rows)[1], "get|2.00|5.00 saturated|3.00");
     }
 

@@ -548,7 +548,7 @@ fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: Option<&
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::requests::THROUGHPUT;
+    use crate::experiment::metrics::THROUGHPUT;
     use crate::record::row::row;
 
     /// A run of the lesson on pipelining, in which a pipeline helps Dovetail and does not help Redis.

@@ -14,8 +14,7 @@ use super::setup::Files;
 use super::systems::System;
 use super::testbed::Testbed;
 use crate::load::Client;
-use crate::load::recorded::{Plan, Recording, Replay};
-use crate::round::Trial;
+use crate::load::recorded::{Initial, Plan, Recording, Replay};
 
 /// Systems that differ only in these directives write the same files.
 const SAME_FILES: [&str; 3] = ["poller", "appendfsync", "save"];
@@ -29,14 +28,7 @@ const POSTPONE_EXPIRY: &str = "\
     end \
     return page[1]";
 
-/// Starts a new server with the initial keys, for [`Replay::resume`].
-pub(crate) fn start_server(trial: Trial<'_>, recording: &Arc<Recording>) -> Result<Server> {
-    let testbed = trial.testbed;
-    let directory = directory(trial.system, testbed, recording)?;
-    testbed.start_in(trial.system, directory, testbed.pinning.server)
-}
-
-/// The files from which a deployment of `system` loads the initial keys, for [`Replay::resume`].
+/// The files from which a deployment of `system` loads the initial keys, for [`Initial::WithoutPlainCopies`].
 pub(crate) fn files(
     system: &System,
     testbed: &Testbed,
@@ -116,7 +108,8 @@ impl SetupTimes {
             directory(system, testbed, recording)?,
             testbed.pinning.server,
         )?;
-        Replay::resume(recording, server.addr, Plan::sample(recording, sample))?;
+        let plan = Plan::sample(recording, sample);
+        Replay::connect(recording, server.addr, plan, Initial::WithoutPlainCopies)?;
         let start = begin.elapsed().as_secs_f64();
 
         let mut client = server.client()?;

@@ -195,7 +195,7 @@ impl System {
     }
 
     /// The system as one local process without TLS.
-    pub(super) fn plain(&self) -> Self {
+    pub(crate) fn plain(&self) -> Self {
         Self {
             is_tls: false,
             shards: 0,

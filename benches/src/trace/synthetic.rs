@@ -6,10 +6,8 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::builder::Builder;
 use super::{Sample, Trace};
-use crate::load::{Distribution, KeyStream};
+use crate::load::zipf_keys;
 
-/// How many keys a Zipf stream yields before it repeats itself. A new stream is started then.
-const STREAM_DRAWS: usize = 1 << 21;
 /// In the trace `scan`, one in this many requests belongs to a scan.
 const SCAN_SHARE: usize = 4;
 /// In the trace `scan`, one scan reads 1/20 of the keys that are reserved for scans.
@@ -68,23 +66,9 @@ impl Synthetic {
 
     /// The key of rank r has a probability proportional to 1 / r^skew.
     fn zipf(&self, requests: usize) -> Vec<u32> {
-        // The generator's formula holds on both sides of 1, but divides by the distance from it.
-        const GAP: f64 = 1e-6;
-        let theta = if (self.skew - 1.0).abs() < GAP {
-            1.0 - GAP
-        } else {
-            self.skew
-        };
-        let distribution = Distribution::Zipf { theta };
-        let mut keys = Vec::with_capacity(requests);
-        let mut seed = self.seed;
-        while keys.len() < requests {
-            let mut stream = KeyStream::new(distribution, self.keys, seed);
-            let more = (requests - keys.len()).min(STREAM_DRAWS);
-            keys.extend((0..more).map(|_| stream.draw_key()));
-            seed = seed.wrapping_add(1 << 32);
-        }
-        keys
+        zipf_keys(self.keys, self.skew, self.seed)
+            .take(requests)
+            .collect()
     }
 
     /// Like `zipf`, but some requests belong to scans of a second set of keys, which is as large as the first.

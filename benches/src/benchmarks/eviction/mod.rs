@@ -21,14 +21,15 @@ use self::application::{Application, CacheDatabase, OtherKeys, Step};
 use self::load::{Answered, CacheLoad};
 pub(crate) use self::recorded::Family;
 pub(crate) use self::setup::{POLICY_OF_DATABASES, Setup};
-use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
+use super::common::{CORES, PIPELINE, megabytes, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
 use super::miss_ratio::{
     COLUMNS, FORMAT, HEADER, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
     need_of_traces, warm_up_of,
 };
-use super::replay::{self, WORKLOAD};
+use crate::experiment::metrics::put_errors;
+use crate::experiment::replay;
 use crate::load::{Client, Endpoint};
 use crate::measure::Process;
 use crate::parameters::{
@@ -43,6 +44,14 @@ use crate::sweep::{self, Variant};
 use crate::trace::Trace;
 
 pub(crate) const NAME: &str = "eviction";
+
+const WORKLOAD: Parameter<Option<&str>> = Parameter::new(
+    "workload",
+    "",
+    "a file from `dovetail-bench record` or from MONITOR, replayed instead of the built-in load",
+)
+.with_role(Role::Setting)
+.private("FILE");
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: NAME,

@@ -6,12 +6,12 @@
 
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
+use crate::benchmarks::eviction::WORKLOAD;
 use crate::benchmarks::eviction::{
     CPU, EVICTABLE, LIMIT, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
     PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNCHECKED_DATABASE,
     UNSEEN_KEYS,
 };
-use crate::benchmarks::replay::WORKLOAD;
 use crate::record::{Metric, Row, Section};
 use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
 use crate::report::screen::{

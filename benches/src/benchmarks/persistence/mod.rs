@@ -10,16 +10,20 @@ mod screen;
 pub(crate) mod snapshots;
 pub(crate) mod sync_journal;
 
+use std::time::Duration;
+
 use anyhow::Result;
 
 use self::power_failure::PowerFailure;
-use super::common::{BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS};
-use super::replay;
-use crate::parameters::{Only, Parameter, Parameters, parameters, values_of};
+use crate::experiment::parameters::{
+    self, ARRIVALS, BYTES_OR_RANGE, CLIENTS, CORES, KEYS, PIPELINE, PRESET_WORKLOAD, SAMPLE,
+    SECONDS, SHARED,
+};
+use crate::experiment::replay;
+use crate::parameters::{Only, Parameter, Parameters, Scenario, parameters, values_of};
 use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::initial_keys::SetupTimes;
-use crate::server::{Kind, Server, System, save, save_command};
-use std::time::Duration;
+use crate::server::{Kind, Server, System, ack, save, save_command};
 
 pub(crate) const NAME: &str = "persistence";
 
@@ -31,21 +35,20 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
         server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
     params: parameters![
-        replay::WORKLOAD,
+        WORKLOAD,
         PERIOD,
         WRITE_RATE,
-        replay::SAMPLE,
-        KEYS.only_without(replay::WORKLOAD).with_default("100k"),
-        BYTES_OR_RANGE
-            .only_without(replay::WORKLOAD)
-            .with_default("100"),
-        CLIENTS.only_without(replay::WORKLOAD),
-        PIPELINE.only_without(replay::WORKLOAD),
-        SECONDS.only_without(replay::WORKLOAD).with_default("0.2"),
+        ARRIVALS.with_default("uniform"),
+        SAMPLE,
+        KEYS.with_default("100k"),
+        BYTES_OR_RANGE.with_default("100"),
+        CLIENTS,
+        PIPELINE,
+        SECONDS.with_default("0.2"),
         UPTIME,
-        SYSCALLS.only_without(replay::WORKLOAD),
         CORES,
     ],
+    shared: &[SHARED],
     rounds: 6,
     measure: round,
     servers: "server=dovetail persistence=all",
@@ -55,7 +58,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         ("auto-aof-rewrite-percentage", Only::Never),
         ("appendfsync", Only::Never),
         ("save", Only::Never),
+        ack::MODE,
+        ack::COPIES,
     ],
+    need: |params, param, value| {
+        let is_always_used = [WRITE_RATE.name, SAMPLE.name].contains(&param);
+        parameters::need(params, param, value).filter(|_| !is_always_used)
+    },
     need_of_servers: |servers, param| {
         let has_dovetail = servers
             .iter()
@@ -69,6 +78,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
+const WORKLOAD: Parameter<&str> = PRESET_WORKLOAD.with_default("set");
 const PERIOD: Parameter<f64> = Parameter::new(
     "period",
     "60",
@@ -78,7 +88,7 @@ const PERIOD: Parameter<f64> = Parameter::new(
 const WRITE_RATE: Parameter<u32> = Parameter::new(
     "rate",
     "3k",
-    "SETs per second of the built-in load, and before a power failure",
+    "requests per second of a generated load, and SETs per second before a power failure",
 )
 .within(1.0, 1e6);
 /// After 30 s the kernel would have begun to write back, which the emulation ignores.
@@ -90,19 +100,20 @@ const UPTIME: Parameter<Duration> = Parameter::new(
 .within(0.0, 25.0);
 
 fn round(round: &mut Round) -> Result<()> {
-    let recording = replay::recording(round)?;
-    if let Some(recording) = &recording {
-        replay::ensure_writes(recording, NAME)?;
+    let workload = replay::workload(round)?;
+    replay::ensure_writes(&workload, NAME)?;
+    ack::split_systems(round)?;
+    if workload.recording().is_some() {
         round
             .systems
             .retain(|system| suits_recording(system, &round.params));
     }
     turn_off_save_rules(round);
-    round.measure_each(|trial, row| period::measure(trial, recording.as_ref(), row))?;
+    round.measure_each(period::measure)?;
 
     // The load is light, so all servers run at the same time, and each fails after the same uptime.
     let mut begin = |trial: Trial<'_>, _| match trial.system.kind {
-        Kind::Dovetail(_) => PowerFailure::begin(trial).map(Some),
+        Kind::Dovetail(_) if trial.system.remote.is_none() => PowerFailure::begin(trial).map(Some),
         _ => Ok(None),
     };
     round.measure_prepared(
@@ -118,6 +129,11 @@ fn round(round: &mut Round) -> Result<()> {
 pub(super) fn suits_recording(system: &System, params: &Parameters) -> bool {
     let is_aof = |setting: &String| setting.starts_with("persistence=aof-");
     values_of(params, NAME) != ["all"] || !system.settings.iter().any(is_aof)
+}
+
+/// Whether a scenario has the default workload.
+fn has_only_sets(scenario: &Scenario) -> bool {
+    scenario.get(WORKLOAD) == WORKLOAD.default
 }
 
 /// Only the benchmark starts saves, so that all servers have the same schedule.
@@ -144,7 +160,7 @@ fn begin_period(trial: Trial<'_>, server: &Server) -> Result<()> {
 
 /// The constants are for starting, filling and restarting the servers. An extra round shows the course over time.
 fn expected_seconds(run: Outline<'_>) -> f64 {
-    let sample = replay::SAMPLE.first_in(run.params).as_secs_f64();
+    let sample = SAMPLE.first_in(run.params).as_secs_f64();
     let Some(SetupTimes { start, save }) = replay::setup_times(run) else {
         return run.trials() * (sample + SECONDS.first_in(run.params).as_secs_f64() + 1.2);
     };

@@ -3,21 +3,23 @@
 //! A real period is too long to wait for in each round. So a save and a sample of the requests are measured separately. A
 //! period has the requests of many samples, and one snapshot or as many rewrites as the growth of the AOF causes.
 
-use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{PERIOD, WRITE_RATE, begin_period, is_persistent};
-use crate::benchmarks::common::{self, KEYS, SECONDS, SYSCALLS, fill_strings, megabytes};
-use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE};
-use crate::load::{Arrivals, Generator, Limit, OpenOutcome, Schedule, Worker};
-use crate::measure::{COUNTER, Latencies};
+use super::{PERIOD, WRITE_RATE, begin_period, has_only_sets, is_persistent};
+use crate::benchmarks::common::megabytes;
+use crate::experiment::metrics::{self, THROUGHPUT};
+use crate::experiment::parameters::{SAMPLE, SECONDS, SPEED, limit};
+use crate::experiment::{self, Experiment, Measurement};
+use crate::load::recorded::{Initial, Recording};
+use crate::load::{Clients, Limit, Load, Pace, Waiting, Worker};
+use crate::measure::Recorder;
 use crate::parameters::rounded_down;
-use crate::record::{Metric, ReplyLog, Row, Unit};
+use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
-use crate::server::{REWRITE, Server, initial_keys, save, save_command};
+use crate::server::{REWRITE, Server, save, save_command};
 
 pub(crate) const P50: Metric =
     Metric::lower_is_better("p50 write latency", Unit::Micros).logarithmic();
@@ -36,10 +38,12 @@ pub(crate) const REWRITE_INTERVAL: Metric =
 pub(crate) const SET_THROUGHPUT: Metric =
     Metric::higher_is_better("throughput", Unit::KiloOpsPerSecond).labeled("throughput, k SETs/s");
 pub(crate) const SET_CPU: Metric = Metric::lower_is_better("server CPU time per SET", Unit::Micros);
-const BEHIND: Metric = Metric::total("rounds behind the rate", Unit::Number);
 const FSYNCS: Metric = Metric::detail("fsyncs/s", Unit::PerSecond);
 const PER_FSYNC: Metric = Metric::detail("ops/fsync", Unit::Number);
 const SAVE_CPU: Metric = Metric::detail("save CPU", Unit::Seconds);
+
+/// The depth of the pipeline that grows an AOF.
+const GROWING_DEPTH: usize = 32;
 
 /// The note of a row whose saves are of an unknown amount of data.
 pub(crate) const NO_DATASET: &str = "the recording lacks the keys that a save would write";
@@ -76,7 +80,11 @@ impl Cost {
 
     /// Like [`Self::of`], for requests whose cost will be scaled. A disk may zero space ahead of the AOF, in steps that are larger
     /// than a sample. So the space counts when the AOF uses it, and not when it is zeroed.
-    fn of_sample<T>(server: &Server, work: impl FnOnce() -> Result<T>) -> Result<(T, Self)> {
+    fn of_sample(
+        experiment: &Experiment,
+        run: impl FnOnce() -> Result<Recorder>,
+    ) -> Result<(Measurement, Self)> {
+        let server = experiment.deployment.server()?;
         let mut client = server.client()?;
         let mut unused_mb = || {
             let used = client.info("persistence")?.integer("aof_current_size");
@@ -86,9 +94,11 @@ impl Cost {
 
         settle_files(server)?;
         let unused_before = unused_mb()?;
-        let (result, mut cost) = Self::of(server, work)?;
+        let (measurement, mut cost) = Self::of(server, || experiment.observe(run))?;
+        // That leaves out the reading of the counters.
+        cost.cpu_s = measurement.usage.cpu;
         cost.written_mb = (cost.written_mb + unused_before - unused_mb()?).max(0.0);
-        Ok((result, cost))
+        Ok((measurement, cost))
     }
 
     fn times(self, factor: f64) -> Self {
@@ -108,161 +118,167 @@ struct Save {
     growth: Option<f64>,
 }
 
-pub(super) fn measure(
-    trial: Trial<'_>,
-    recording: Option<&Arc<Recording>>,
-    row: &mut Row,
-) -> Result<()> {
-    if let Some(recording) = recording {
-        let mut server = initial_keys::start_server(trial, recording)?;
-        server.watched(|server| measure_replay(trial, recording, server, row))?;
+pub(super) fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    let mut load = experiment::load(trial)?;
+    if let Pace::Rate(schedule) = &mut load.pace {
+        schedule.length = trial.get(SAMPLE);
+    }
+    let mut experiment = Experiment::start(trial, load.clone())?;
+
+    if let Some(recording) = load.workload.recording() {
+        experiment.watched(|experiment| measure_replay(trial, recording, experiment, row))?;
         if trial.is_first {
             // Each replay needs the initial state of the recording.
-            drop(server);
-            let mut server = initial_keys::start_server(trial, recording)?;
-            server.watched(|server| show_replay(trial, recording, server, row))?;
+            drop(experiment);
+            Experiment::start(trial, load)?.watched(|experiment| {
+                show_save(trial, experiment, &mut experiment.connect()?, row)
+            })?;
         }
         return Ok(());
     }
 
-    let mut server = trial.start_server(&[])?;
-    server.watched(|server| measure_sets(trial, server, row))?;
+    let keys = experiment.watched(|experiment| measure_generated(trial, experiment, row))?;
     if is_persistent(&trial.system.settings) {
-        let testbed = trial.testbed;
-        let restarted = testbed.start_in(trial.system, server.crash(), testbed.pinning.server)?;
+        let (testbed, files) = (trial.testbed, experiment.deployment.crash()?);
+        let restarted = testbed.start_in(&trial.system.plain(), files, testbed.pinning.server)?;
         row.put(RESTART, 1e3 * restarted.ready_after.as_secs_f64());
-        restarted.client()?.ensure_keys(trial.get(KEYS))?;
+        if let Some(keys) = keys {
+            restarted.client()?.ensure_keys(keys)?;
+        }
     }
     Ok(())
 }
 
-/// Measures the built-in load, and leaves the AOF halfway to its next rewrite, where the average crash finds it.
-fn measure_sets(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let scenario = trial.scenario;
-    let keys = scenario.get(KEYS);
-    let mut client = fill_strings(trial, server, keys)?;
-    let mut generator = common::set_generator(trial, server.addr)?;
-    generator.yields = true;
-    measure_closed_loop(trial, server, &mut generator, row)?;
+/// Measures a generated load, and leaves the AOF halfway to its next rewrite, where the average crash finds it. Returns the number
+/// of keys that a restart must find, unless that has changed since the save.
+fn measure_generated(
+    trial: Trial<'_>,
+    experiment: &Experiment,
+    row: &mut Row,
+) -> Result<Option<u32>> {
+    let server = experiment.deployment.server()?;
+    let mut clients = experiment.connect()?;
+    clients.set_waiting(Waiting::Yields);
+    measure_closed_loop(trial, experiment, &mut clients, row)?;
+
+    clients.pace = experiment.load.pace;
     if trial.is_first {
-        generator.log.start();
-        show_save(trial, server, row, || {
-            run_at_rate(trial, &mut generator)?;
-            Ok(std::mem::take(&mut generator.log))
-        })?;
+        show_save(trial, experiment, &mut clients, row)?;
     }
     let save = measure_save(trial, server, MissingData::NONE, row)?;
+    let mut client = server.client()?;
+    let saved_keys = client.call_for_number(&["DBSIZE"])?;
 
-    let (run, sample) = Cost::of_sample(server, || run_at_rate(trial, &mut generator))?;
-    let outcome = &run.outcome;
-    row.put(BEHIND, run.is_saturated().then_some(1.0));
-    common::put_replies(row, &outcome.counts);
-    put_writes(row, &outcome.latencies);
-
-    let each = sample.times(1.0 / outcome.requests as f64);
-    let per_period = f64::from(scenario.get(WRITE_RATE)) * scenario.get(PERIOD);
+    let (measurement, sample) = Cost::of_sample(experiment, || clients.run())?;
+    put_sample(experiment, &clients, &measurement, row)?;
+    let each = sample.times(1.0 / measurement.recorder.requests as f64);
+    let per_period = f64::from(trial.get(WRITE_RATE)) * trial.get(PERIOD);
     put_period(trial, row, save, each.times(per_period));
 
     if let Some(growth) = save.growth.filter(|_| each.logged > 0.0) {
-        let missing = rounded_down((growth / 2.0 - sample.logged) / each.logged);
-        let mut sets = common::sets(trial, keys, 1)?;
         // Only the length of the AOF matters here, and waiting for the disk would take longer than the measurement.
         client.configure("appendfsync", "no")?;
-        client.send_groups(missing, |_, out| sets.write_batch(out))?;
+        let missing = rounded_down((growth / 2.0 - sample.logged) / each.logged);
+        let growing = Load {
+            pace: Pace::Closed(Limit::Requests(missing.into())),
+            clients: 1,
+            idle: 0,
+            pipeline: GROWING_DEPTH,
+            sends_wait: false,
+            ..experiment.load.clone()
+        };
+        let run = Clients::connect(&growing, &server.into(), Initial::All)?.run()?;
+        run.counts.ensure_accepted()?;
     }
-    Ok(())
+
+    let keys = client.call_for_number(&["DBSIZE"])?;
+    Ok(u32::try_from(keys).ok().filter(|_| keys == saved_keys))
 }
 
 /// Reports the throughput, the CPU time at that throughput, and the fsyncs.
 fn measure_closed_loop(
     trial: Trial<'_>,
-    server: &Server,
-    generator: &mut Generator,
+    experiment: &Experiment,
+    clients: &mut Clients,
     row: &mut Row,
 ) -> Result<()> {
-    let length = trial.get(SECONDS);
-    let warm_up = length / 10;
-    generator.run_until(Limit::Time(warm_up))?;
+    clients.pace = Pace::Closed(limit(trial));
+    clients.warm_up(trial.get(SECONDS) / 10)?;
+    let measurement = experiment.observe(|| clients.run())?;
 
-    let mut run = || generator.run_until(Limit::Time(length));
-    let (outcome, usage) = server.process.usage_during(&mut run)?;
-    row.put(SET_THROUGHPUT, outcome.per_second() / 1e3);
-    let cpu_us = common::put_outcome(trial, row, &outcome, usage);
-    row.put(SET_CPU, cpu_us);
+    let throughput = measurement.recorder.per_second() / 1e3;
+    if has_only_sets(trial.scenario) {
+        row.put(SET_THROUGHPUT, throughput);
+        row.put(SET_CPU, measurement.cpu_us());
+    } else {
+        row.put(THROUGHPUT, throughput);
+    }
+    metrics::put_closed_loop(trial, row, &measurement);
+    metrics::put_errors(row, &measurement.recorder.counts);
 
-    if trial.is_first
-        && trial.get(SYSCALLS)
-        && let Some(counter) = *COUNTER
+    if let Some((run, syncs)) =
+        experiment.count_syscalls(trial, clients, &["fsync", "fdatasync"])?
     {
-        let scratch = trial.testbed.scratch()?;
-        let (outcome, syncs) =
-            counter.calls_during(server.process, &["fsync", "fdatasync"], scratch.path(), run)?;
-        row.put(FSYNCS, syncs as f64 / outcome.elapsed.as_secs_f64());
-        row.put(PER_FSYNC, outcome.requests as f64 / syncs as f64);
+        row.put(FSYNCS, syncs / run.seconds());
+        row.put(PER_FSYNC, run.requests as f64 / syncs);
     }
     Ok(())
-}
-
-/// Sends SETs in an open loop. The outcome has at least one.
-fn run_at_rate(trial: Trial<'_>, generator: &mut Generator) -> Result<OpenOutcome> {
-    let schedule = Schedule {
-        rate: f64::from(trial.get(WRITE_RATE)),
-        arrivals: Arrivals::Uniform,
-        length: trial.get(SAMPLE),
-        seed: trial.seed,
-    };
-    loop {
-        let run = generator.run_open(schedule)?;
-        ensure!(
-            run.offered() > 0.0,
-            "no SET is due in so short a time: raise sample or rate"
-        );
-        // If this process was paused for the whole schedule, it has sent nothing.
-        if run.outcome.requests > 0 {
-            return Ok(run);
-        }
-    }
 }
 
 /// Measures the latencies of a recording, and the cost of a period at its recorded rate.
 fn measure_replay(
     trial: Trial<'_>,
-    recording: &Arc<Recording>,
-    server: &Server,
+    recording: &Recording,
+    experiment: &Experiment,
     row: &mut Row,
 ) -> Result<()> {
-    let plan = replay::sample(trial, recording);
-    let mut replay = Replay::resume(recording, server.addr, plan)?;
-
-    let (replayed, sample) = Cost::of_sample(server, || {
-        let replayed = replay.run()?;
+    let server = experiment.deployment.server()?;
+    let mut clients = experiment.connect()?;
+    let speed = trial.get(SPEED).unwrap_or(1.0);
+    let length = trial.get(SAMPLE).min(recording.length).div_f64(speed);
+    let (measurement, sample) = Cost::of_sample(experiment, || {
+        let recorder = clients.run()?;
         // The last request comes before the end of the sample, and perhaps before its fsync.
-        let length = plan.length().unwrap_or_default();
-        thread::sleep(length.saturating_sub(replayed.outcome.elapsed));
-        Ok(replayed)
+        thread::sleep(length.saturating_sub(recorder.elapsed));
+        Ok(recorder)
     })?;
-    replay::judge(&replay, &replayed, row)?;
-    ensure!(
-        replayed.writes.count() > 0,
-        "the replayed part has no write: raise sample, or record again"
-    );
-    put_writes(row, &replayed.writes);
-    if replayed.reads.count() > 0 {
-        row.put(READ_P99, replayed.reads.percentiles().p99);
-    }
+    let writes = put_sample(experiment, &clients, &measurement, row)?;
 
     let keys = server.client()?.keys_in_all_databases()?;
     let save = measure_save(trial, server, MissingData::of(recording, keys, row), row)?;
 
-    let period = trial.get(PERIOD);
-    let by_requests = period * recording.requests_per_second() / replayed.outcome.requests as f64;
-    let by_writes = period * recording.writes_per_second() / replayed.writes.count() as f64;
+    let recorded_seconds = speed * trial.get(PERIOD);
+    let by_requests =
+        recorded_seconds * recording.requests_per_second() / measurement.recorder.requests as f64;
+    let by_writes = recorded_seconds * recording.writes_per_second() / writes as f64;
     let requests = Cost {
         cpu_s: sample.cpu_s * by_requests,
         ..sample.times(by_writes)
     };
     put_period(trial, row, save, requests);
     Ok(())
+}
+
+/// Adds the latencies of the sample to the row, and returns the number of its writes.
+fn put_sample(
+    experiment: &Experiment,
+    clients: &Clients,
+    measurement: &Measurement,
+    row: &mut Row,
+) -> Result<u64> {
+    let workload = &experiment.load.workload;
+    let writes = workload.writes(&measurement.recorder);
+    ensure!(
+        writes.count() > 0,
+        "the sample has no write: raise sample, or record again"
+    );
+    row.put(P50, writes.micros_at(50.0));
+    row.put(P99, writes.micros_at(99.0));
+    let reads = workload.reads(&measurement.recorder);
+    row.put(READ_P99, (reads.count() > 0).then(|| reads.micros_at(99.0)));
+
+    experiment.put(clients, measurement, row)?;
+    Ok(writes.count())
 }
 
 /// What the recorded server had at its end, and the replay lacks.
@@ -316,29 +332,14 @@ impl MissingData {
     }
 }
 
-/// Adds the course of a replay during which the server saves.
-fn show_replay(
-    trial: Trial<'_>,
-    recording: &Arc<Recording>,
-    server: &Server,
-    row: &mut Row,
-) -> Result<()> {
-    let mut replay = Replay::resume(recording, server.addr, replay::sample(trial, recording))?;
-    replay.log.start();
-    show_save(trial, server, row, || {
-        replay.run()?;
-        Ok(replay.log)
-    })
-}
-
-/// Starts a save in the first third of a `load`, and adds the course of that load to the row.
+/// Starts a save in the first third of a run, and adds the course of that run to the row.
 fn show_save(
     trial: Trial<'_>,
-    server: &Server,
+    experiment: &Experiment,
+    clients: &mut Clients,
     row: &mut Row,
-    load: impl FnOnce() -> Result<ReplyLog>,
 ) -> Result<()> {
-    let mut client = server.client()?;
+    let mut client = experiment.deployment.client()?;
     let command = save_command(&mut client)?;
     let [begins, ends] = match command {
         REWRITE => ["a rewrite begins", "it ends"],
@@ -347,7 +348,6 @@ fn show_save(
     let pause = trial.get(SAMPLE) / 3;
     let has_files = is_persistent(&trial.system.settings);
 
-    let begin = Instant::now();
     let saver = Worker::start(move |_| {
         if !has_files {
             return Ok(Vec::new());
@@ -357,9 +357,10 @@ fn show_save(
         save(&mut client, command)?;
         Ok(vec![(begun_at, begins), (Instant::now(), ends)])
     });
-    let log = load();
-    let events = saver.finish()?;
-    row.over_time = log?.finish(begin, &events);
+    row.over_time = clients.course_of(|clients| {
+        let run = clients.run();
+        run.and(saver.finish())
+    })?;
     Ok(())
 }
 
@@ -413,12 +414,6 @@ fn settle_files(server: &Server) -> Result<()> {
     client.call(&["SET", "dovetail-bench:settle", ""])?;
     client.call(&["DEL", "dovetail-bench:settle"])?;
     Ok(())
-}
-
-fn put_writes(row: &mut Row, latencies: &Latencies) {
-    let latencies = latencies.percentiles();
-    row.put(P50, latencies.p50);
-    row.put(P99, latencies.p99);
 }
 
 /// Adds the cost of a period: that of its `requests`, and of the saves that they cause.

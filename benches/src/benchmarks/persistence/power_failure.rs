@@ -15,8 +15,8 @@ use dovetail_testkit::process::TempDir;
 use super::period::SAVE_TIME;
 use super::sync_journal::{self, FileStates};
 use super::{PERIOD, UPTIME, WRITE_RATE, begin_period, is_persistent};
-use crate::benchmarks::common::megabytes;
-use crate::load::{Client, ReplyCounts, Request, SET, ValueSizes, Worker, key_name};
+use crate::benchmarks::common::{BYTES_OR_RANGE, megabytes};
+use crate::load::{Client, ReplyCounts, Request, SET, Worker, key_name};
 use crate::plugins;
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
@@ -119,7 +119,7 @@ impl PowerFailure {
     /// Starts the server that is built into this program, lets it save, and starts the writes. The power fails after the `uptime`.
     pub(super) fn begin(trial: Trial<'_>) -> Result<Self> {
         let scenario = trial.scenario;
-        let mut system = trial.system.clone();
+        let mut system = trial.system.plain();
         let program = std::env::current_exe()?.to_string_lossy().into_owned();
         system.name += " (power failure)";
         system.command = vec![program, "serve".to_owned()];
@@ -131,7 +131,7 @@ impl PowerFailure {
         server.client()?.call(&["SET", SAVED_KEY, "1"])?;
         begin_period(trial, &server)?;
         let saved = FileStates::of(server.directory())?;
-        let request = Request::parse(SET, ValueSizes::of(scenario))?;
+        let request = Request::parse(SET, scenario.get(BYTES_OR_RANGE))?;
         let writer = write_at_rate(server.addr, request, scenario.get(WRITE_RATE))?;
 
         let uptime = scenario.get(UPTIME) + part_of_second(trial.seed);

@@ -7,8 +7,9 @@ use crate::benchmarks::persistence::period::{
 use crate::benchmarks::persistence::power_failure::{
     Loss, TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE,
 };
-use crate::benchmarks::persistence::{NAME, PERIOD, WRITE_RATE};
-use crate::benchmarks::replay::{self, SAMPLE};
+use crate::benchmarks::persistence::{NAME, PERIOD, WORKLOAD, WRITE_RATE, has_only_sets};
+use crate::experiment::parameters::SAMPLE;
+use crate::experiment::replay;
 use crate::parameters::owned;
 use crate::record::{Metric, Row, Section};
 use crate::report::screen::baseline::{Baseline, saves_enough};
@@ -73,7 +74,7 @@ impl Cost {
     }
 
     fn text(&self, row: &Row) -> String {
-        with_unit(self.of(row), self.unit)
+        with_unit(self.of(row).filter(|_| !row.is_saturated()), self.unit)
     }
 
     /// The factor by which `row` is cheaper than `other`, if the difference is certain and not negligible.
@@ -170,7 +171,7 @@ fn longest_unsaved(rules: &str) -> Option<u32> {
 /// Why the rows allow no verdict, if they do not.
 fn obstacle(rows: &[Row]) -> Option<String> {
     if Ranking::by(rows, P50).is_none() {
-        let invalid = rows.iter().find_map(|row| row.invalid.as_ref());
+        let invalid = rows.iter().find_map(Row::flaw);
         return Some(invalid.map_or(TOO_FEW_ROUNDS.to_owned(), |why| {
             format!("No verdict: {why}.")
         }));
@@ -181,7 +182,7 @@ fn obstacle(rows: &[Row]) -> Option<String> {
 
 /// The seconds of writes that a backend can lose. `None` if it cannot be recommended.
 fn loss_of(row: &Row) -> Option<f64> {
-    match Loss::of(row).filter(|_| row.invalid.is_none())? {
+    match Loss::of(row).filter(|_| row.flaw().is_none())? {
         // Without the keys, the cost of its snapshots is unknown.
         Loss::SinceSave(_) if row.has_note(NO_DATASET) => None,
         loss => loss.seconds(),
@@ -418,14 +419,22 @@ fn loss_text(row: &Row) -> String {
 }
 
 fn caption(section: &Section, row: &Row) -> String {
-    let [rate, bytes, keys] = [WRITE_RATE.untyped(), BYTES.untyped(), KEYS.untyped()]
-        .map(|param| row.scenario.in_words(param));
-    match replay::caption(section) {
-        Some(replayed) => replayed.to_owned(),
-        None => format!(
-            "Clients sent {rate} writes per second, of {bytes} bytes each, to a server with {keys} keys."
-        ),
+    if let Some(replayed) = replay::caption(section) {
+        return replayed.to_owned();
     }
+    let scenario = &row.scenario;
+    let requests = match scenario.get(WORKLOAD) {
+        _ if has_only_sets(scenario) => "writes per second, of".to_owned(),
+        workload => format!("requests per second of {workload}, with values of"),
+    };
+    let [rate, bytes, keys] = [WRITE_RATE.untyped(), BYTES.untyped(), KEYS.untyped()]
+        .map(|param| scenario.in_words(param));
+    let mut text =
+        format!("Clients sent {rate} {requests} {bytes} bytes each, to a server with {keys} keys.");
+    if section.rows.iter().any(Row::is_saturated) {
+        text += " A saturated backend did not keep up with that rate, so its costs are unknown.";
+    }
+    text
 }
 
 fn table(rows: &[Row], baseline: &Baseline) -> Table {
@@ -517,7 +526,7 @@ fn scaling(rows: &[Row]) -> String {
 mod tests {
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
-    use crate::record::row::row;
+    use crate::record::row::{SATURATED_ROUNDS, row};
     use crate::report::screen::testing::{disturbed, drifting, recorded, text_in, text_of};
 
     /// A backend on a drifting machine, whose latency has this relative `noise`.
@@ -563,6 +572,25 @@ mod tests {
             let text = text_of(screen, &rows);
             assert_eq!(text.split(" #").next(), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_backend_that_mostly_misses_the_rate_has_no_costs_and_is_not_recommended() {
+        let text = |saturated_rounds| {
+            let mut rows = [
+                backend("always", Loss::Nothing, 500.0, 0.0, 50.0),
+                backend("everysec", Loss::SinceSync(0.9), 50.0, 0.0, 50.0),
+                backend("no", Loss::SinceSync(30.0), 50.0, 0.0, 50.0),
+            ];
+            rows[0].put(SATURATED_ROUNDS, saturated_rounds);
+            text_of(screen, &rows)
+        };
+        assert!(text(3.0).contains("use always"));
+        let text = text(4.0);
+        assert!(
+            !text.contains("use always") && text.contains("always (saturated) nothing - -"),
+            "{text}"
+        );
     }
 
     #[test]

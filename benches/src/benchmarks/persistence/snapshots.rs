@@ -11,10 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{WRITE_RATE, turn_off_save_rules};
 use crate::benchmarks::common::{BYTES_OR_RANGE, CORES, KEYS, RATE, fill_strings, megabytes, sets};
-use crate::load::{
-    Client, Fields, KEY_BYTES, OpenLoop, Pace, ReplyCounts, Requests, ValueSizes, Worker,
-};
-use crate::measure::{Percentiles, Process, Usage};
+use crate::load::{Background, Client, Fields, KEY_BYTES, Probe, Requests, Worker};
+use crate::measure::{Percentiles, Process, Recorder, Usage};
 use crate::parameters::{Only, Parameter, Scenario, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
@@ -103,7 +101,7 @@ fn keys_of(scenario: &Scenario) -> Result<u32> {
     let keys = match scenario.get(SIZE) {
         None => scenario.get(KEYS),
         Some(size) => {
-            let keys = size as f64 / (KEY_BYTES + ValueSizes::of(scenario).mean()) as f64;
+            let keys = size as f64 / (KEY_BYTES + scenario.get(BYTES_OR_RANGE).mean()) as f64;
             let keys = keys.floor().to_string().parse();
             keys.context("the size has too many keys: use larger values")?
         }
@@ -118,7 +116,7 @@ struct Load<'a> {
     server: &'a Server,
     client: Client,
     keys: u32,
-    writer: Worker<ReplyCounts>,
+    writer: Worker<Recorder>,
     save_command: &'static str,
     /// The least memory that the server had before a save.
     base_bytes: u64,
@@ -132,7 +130,7 @@ impl<'a> Load<'a> {
         let save_command = save_command(&mut client)?;
 
         let rate = trial.get(WRITE_RATE);
-        let writer = OpenLoop::of_one_writer(rate).send_to(server.addr, sets(trial, keys, 1)?)?;
+        let writer = Background::of_one_writer(rate).send_to(server.addr, sets(trial, keys)?)?;
         thread::sleep(trial.get(SECONDS));
         Ok(Self {
             trial,
@@ -220,7 +218,7 @@ impl<'a> Load<'a> {
     }
 
     fn finish(self) -> Result<()> {
-        self.writer.finish()?.ensure_accepted()
+        self.writer.finish()?.counts.ensure_accepted()
     }
 }
 
@@ -241,7 +239,7 @@ fn observe<T>(
 ) -> Result<(T, Observed)> {
     // The measured client only reads, so that `rate` is the rate of all writes.
     let gets = Requests::of_command("GET key:__key__", 0, 1, keys, !trial.seed)?;
-    let client = Pace::skipping(MEASURED_EVERY).send_to(server.addr, gets)?;
+    let client = Probe::skipping(MEASURED_EVERY).send_to(server.addr, gets)?;
     let begin = Instant::now();
     let (result, usage) = server.process.usage_during(work)?;
     let wall_s = begin.elapsed().as_secs_f64();
@@ -252,7 +250,7 @@ fn observe<T>(
     let observed = Observed {
         wall_s,
         usage,
-        latency_us: samples.latencies.percentiles(),
+        latency_us: samples.latencies().percentiles(),
     };
     Ok((result, observed))
 }

@@ -1,27 +1,27 @@
-//! The loads under which the pollers are compared, and their clients.
+//! The loads under which the pollers are compared. Each is a set of defaults for the experiment.
 
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dovetail_backends::sys::socket::set_abort_on_close;
 use dovetail_testkit::value::request;
 
-use super::{LOAD, P99};
-use crate::benchmarks::requests::{CPU, idle_connections};
-use crate::load::{
-    CHANNEL, CONNECT_TIMEOUT, Client, Distribution, Generator, KeyStream, Limit, MixOrder, Outcome,
-    ReplyCounts, Request, Requests, SET, Worker,
-};
-use crate::parameters::Scenario;
-use crate::record::Metric;
+use crate::experiment::metrics::{CPU, P99};
+use crate::experiment::parameters::{BYTES_OR_RANGE, CLIENTS, IDLE, KEYS, PIPELINE, WORKLOAD};
+use crate::experiment::{self, Experiment, Measurement};
+use crate::load::{Client, Clients, Endpoint, Load, MixOrder, ReplyCounts, Worker};
+use crate::measure::Recorder;
+use crate::parameters::{Parameter, Scenario};
 use crate::record::over_time::OverTime;
+use crate::record::{Metric, Row};
+use crate::round::Trial;
 
-const GET: &str = "GET key:__key__";
-const SMALL_BYTES: usize = 16;
+pub(super) const LOAD: Parameter<&str> = Parameter::new("load", "all", "what the clients do")
+    .one_of(|| LOADS.iter().map(|load| load.name).collect());
+
+/// The loads have only one key, so they warm up quickly.
+const WARM_UP: Duration = Duration::from_millis(15);
 const LARGE_BYTES: usize = 64 * 1024;
 
 /// The slow reader asks for this many large values at once, which is more than the socket buffers hold.
@@ -30,171 +30,157 @@ const SLOW_PAUSE: Duration = Duration::from_millis(1);
 const NOISY_PIPELINE: usize = 10_000;
 
 #[derive(Debug)]
-pub(crate) struct Load {
+pub(crate) struct Preset {
     pub(crate) name: &'static str,
     /// A few ordinary words for the line of a table, and a full description.
     pub(crate) title: &'static str,
     pub(crate) text: &'static str,
-    /// How many connections are open at a time.
-    pub(crate) connections: u32,
     /// The metric that decides which poller is best.
     pub(crate) judged_by: Metric,
-    shape: Shape,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Shape {
-    Gets,
-    MostlyIdle,
-    Churn,
-    LargeValues,
-    FanOut,
-    Beside(Neighbour),
+    pub(super) workload: &'static str,
+    clients: usize,
+    idle: usize,
+    pipeline: usize,
+    bytes: usize,
+    reconnects: bool,
+    neighbour: Option<Neighbour>,
 }
 
 /// A client that runs until the flag is set. Returns how many of its requests were answered.
 type Neighbour = fn(Client, &AtomicBool) -> Result<u64>;
 
 #[rustfmt::skip]
-pub(crate) const LOADS: &[Load] = &[
-    Load { name: "busy", title: "50 busy clients", connections: 50, judged_by: CPU, shape: Shape::Gets,
-        text: "50 clients send GETs, each one at a time" },
-    Load { name: "idle", title: "1 client among 900 idle ones", connections: 901, judged_by: CPU, shape: Shape::MostlyIdle,
-        text: "one client sends GETs beside 900 idle connections" },
-    Load { name: "churn", title: "a connection for each request", connections: 1, judged_by: CPU, shape: Shape::Churn,
-        text: "a client opens a new connection for each GET" },
-    Load { name: "large-values", title: "values of 64 KiB", connections: 8, judged_by: CPU, shape: Shape::LargeValues,
-        text: "8 clients write and read values of 64 KiB" },
-    Load { name: "fan-out", title: "messages to 100 subscribers", connections: 101, judged_by: CPU, shape: Shape::FanOut,
-        text: "a client publishes to 100 subscribers; each delivery counts as a request" },
-    Load { name: "slow-reader", title: "beside a slow reader", connections: 2, judged_by: P99, shape: Shape::Beside(read_slowly),
-        text: "one client sends GETs while a neighbour slowly reads 16 MiB of replies" },
-    Load { name: "noisy-neighbour", title: "beside a bulk load", connections: 2, judged_by: P99, shape: Shape::Beside(flood),
-        text: "one client sends GETs while a neighbour sends pipelines of 10,000 SETs" },
+const BUSY: Preset = Preset {
+    name: "busy", title: "50 busy clients", text: "50 clients send GETs, each one at a time", judged_by: CPU,
+    workload: "get", clients: 50, idle: 0, pipeline: 1, bytes: 16, reconnects: false, neighbour: None,
+};
+
+#[rustfmt::skip]
+pub(crate) const LOADS: &[Preset] = &[
+    BUSY,
+    Preset { name: "idle", title: "1 client among 900 idle ones", text: "one client sends GETs beside 900 idle connections",
+        clients: 1, idle: 900, ..BUSY },
+    Preset { name: "churn", title: "a connection for each request", text: "a client opens a new connection for each GET",
+        clients: 1, reconnects: true, ..BUSY },
+    Preset { name: "large-values", title: "values of 64 KiB", text: "8 clients write and read values of 64 KiB",
+        workload: "set+get", clients: 8, pipeline: 2, bytes: LARGE_BYTES, ..BUSY },
+    Preset { name: "fan-out", title: "messages to 100 subscribers",
+        text: "a client publishes to 100 subscribers; each delivery counts as a request", workload: "pubsub", ..BUSY },
+    Preset { name: "slow-reader", title: "beside a slow reader", text: "one client sends GETs while a neighbour slowly reads 16 MiB of replies",
+        judged_by: P99, clients: 1, neighbour: Some(read_slowly), ..BUSY },
+    Preset { name: "noisy-neighbour", title: "beside a bulk load", text: "one client sends GETs while a neighbour sends pipelines of 10,000 SETs",
+        judged_by: P99, clients: 1, neighbour: Some(flood), ..BUSY },
 ];
 
-impl Load {
+impl Preset {
+    pub(super) fn named(name: &str) -> Option<&'static Self> {
+        LOADS.iter().find(|load| load.name == name)
+    }
+
     pub(crate) fn of(scenario: &Scenario) -> Option<&'static Self> {
-        LOADS.iter().find(|load| load.name == scenario.get(LOAD))
+        Self::named(scenario.find(LOAD)?)
     }
 
-    /// The null responder keeps no subscriptions.
-    pub(super) fn suits_null_responder(&self) -> bool {
-        !matches!(self.shape, Shape::FanOut)
+    /// The load with the user's overrides.
+    fn load(&self, trial: Trial<'_>) -> Result<Load> {
+        let defaults = [
+            (WORKLOAD.name, self.workload.to_owned()),
+            (CLIENTS.name, self.clients.to_string()),
+            (IDLE.name, self.idle.to_string()),
+            (PIPELINE.name, self.pipeline.to_string()),
+            (BYTES_OR_RANGE.name, self.bytes.to_string()),
+            (KEYS.name, "1".to_owned()),
+        ];
+        // Of two values of a parameter, the first counts.
+        let mut scenario = trial.scenario.clone();
+        scenario
+            .0
+            .extend(defaults.map(|(name, value)| (name.to_owned(), value)));
+
+        let mut load = experiment::load(Trial {
+            scenario: &scenario,
+            ..trial
+        })?;
+        load.reconnects = self.reconnects;
+        if !trial.scenario.has(WORKLOAD) {
+            load.workload.order = MixOrder::AsGiven;
+        }
+        ensure!(
+            load.workload.has_subscribers || self.workload != "pubsub",
+            "load={} is a workload itself, so it takes no other",
+            self.name
+        );
+        Ok(load)
     }
+}
 
-    /// Writes the key that the load reads, and opens its lasting connections.
-    pub(super) fn connect(&self, addr: SocketAddr) -> Result<Clients> {
-        Client::connect(addr)?.repeat_command(1, SET, SMALL_BYTES)?;
+/// Servers with their connected clients.
+pub(super) struct Running {
+    pub(super) clients: Clients,
+    neighbour: Option<Neighbour>,
+    experiment: Experiment,
+}
 
-        let all = self.connections as usize;
-        let mut idle = Vec::new();
-        let generator = match self.shape {
-            Shape::Churn => None,
-            Shape::Gets => Some(generator(addr, all, &[GET], SMALL_BYTES)?),
-            Shape::LargeValues => Some(generator(addr, all, &[SET, GET], LARGE_BYTES)?),
-            Shape::Beside(_) => Some(generator(addr, 1, &[GET], SMALL_BYTES)?),
-            Shape::MostlyIdle => {
-                idle = idle_connections(&addr.into(), self.connections - 1)?;
-                Some(generator(addr, 1, &[GET], SMALL_BYTES)?)
-            }
-            Shape::FanOut => {
-                let publish = format!("PUBLISH {CHANNEL} __data__");
-                let mut generator = generator(addr, all, &[&publish], SMALL_BYTES)?;
-                generator.subscribe(CHANNEL)?;
-                Some(generator)
-            }
+impl Running {
+    /// `None` for a null responder that cannot take the load.
+    pub(super) fn start(trial: Trial<'_>) -> Result<Option<Self>> {
+        let preset = Preset::of(trial.scenario).unwrap_or(&BUSY);
+        let Some(experiment) = Experiment::reusing(trial, preset.load(trial)?, None)? else {
+            return Ok(None);
         };
-        Ok(Clients {
-            addr,
-            shape: self.shape,
-            generator,
-            _idle: idle,
+
+        let mut clients = experiment.connect()?;
+        beside(preset.neighbour, &experiment.endpoint, || {
+            clients.warm_up(WARM_UP).map(|()| Recorder::default())
+        })?;
+        Ok(Some(Self {
+            clients,
+            neighbour: preset.neighbour,
+            experiment,
+        }))
+    }
+
+    /// Runs the whole load, and returns its course.
+    pub(super) fn course(&mut self) -> Result<Option<OverTime>> {
+        self.clients.course_of(|clients| {
+            beside(self.neighbour, &self.experiment.endpoint, || clients.run())?;
+            Ok(Vec::new())
+        })
+    }
+
+    /// Measures the next of so many `turns`, and adds to the row what every experiment has.
+    pub(super) fn measure_turn(&mut self, turns: u32, row: &mut Row) -> Result<Measurement> {
+        self.experiment.watched(|experiment| {
+            let run = || {
+                beside(self.neighbour, &experiment.endpoint, || {
+                    self.clients.run_turn(turns)
+                })
+            };
+            let measurement = experiment.observe(run)?;
+            experiment.put(&self.clients, &measurement, row)?;
+            Ok(measurement)
         })
     }
 }
 
-/// The connected clients of a load.
-#[derive(Debug)]
-pub(super) struct Clients {
-    addr: SocketAddr,
-    shape: Shape,
-    /// `None` if each request has a connection of its own.
-    generator: Option<Generator>,
-    _idle: Vec<Client>,
-}
+/// Runs clients beside their neighbour, if they have one. Its requests count, because the server works on them, but their
+/// latencies do not.
+fn beside(
+    neighbour: Option<Neighbour>,
+    endpoint: &Endpoint,
+    run: impl FnOnce() -> Result<Recorder>,
+) -> Result<Recorder> {
+    let Some(neighbour) = neighbour else {
+        return run();
+    };
+    let client = Client::connect(endpoint)?;
+    let neighbour = Worker::start(move |stop| neighbour(client, stop));
+    let recorder = run();
+    let unmeasured = neighbour.finish()?;
 
-impl Clients {
-    /// Runs the load, and returns its course. `None` if each request has a connection of its own.
-    pub(super) fn run_over_time(&mut self, length: Duration) -> Result<Option<OverTime>> {
-        let begin = Instant::now();
-        if let Some(generator) = &mut self.generator {
-            generator.log.start();
-        }
-        self.run(length)?;
-
-        let generator = self.generator.as_mut();
-        Ok(generator.and_then(|generator| generator.log.finish(begin, &[])))
-    }
-
-    /// Runs the load. A neighbour's requests count, because the server works on them, but their latencies do not.
-    pub(super) fn run(&mut self, length: Duration) -> Result<Outcome> {
-        let Some(generator) = &mut self.generator else {
-            return churn(self.addr, length);
-        };
-        let Shape::Beside(neighbour) = self.shape else {
-            return generator.run_until(Limit::Time(length));
-        };
-
-        let client = Client::connect(self.addr)?;
-        let neighbour = Worker::start(move |stop| neighbour(client, stop));
-        let outcome = generator.run_until(Limit::Time(length));
-        let of_neighbour = neighbour.finish()?;
-
-        let mut outcome = outcome?;
-        outcome.requests += of_neighbour;
-        Ok(outcome)
-    }
-}
-
-/// Connects clients that send `commands` as one pipeline, always for the same key.
-fn generator(
-    addr: SocketAddr,
-    clients: usize,
-    commands: &[&str],
-    bytes: usize,
-) -> Result<Generator> {
-    let mut mix = Vec::new();
-    for command in commands {
-        mix.push((Request::parse(command, bytes)?, 1));
-    }
-    let keys = KeyStream::new(Distribution::Uniform, 1, 0);
-    let requests = Requests::new(&mix, MixOrder::AsGiven, mix.len(), keys, 0);
-    Generator::connect(addr, clients, requests)
-}
-
-/// Sends each GET on a new connection. Its latency includes the time to connect.
-fn churn(addr: SocketAddr, length: Duration) -> Result<Outcome> {
-    let mut get = Vec::new();
-    Request::parse(GET, 0)?.write_numbered(0, &mut get);
-
-    let mut outcome = Outcome::default();
-    let begin = Instant::now();
-    while outcome.elapsed < length {
-        let start = Instant::now();
-        let socket = TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT)?;
-        // After an orderly close, the port would stay in TIME_WAIT, and a long run would use up all ports.
-        set_abort_on_close(socket.as_fd())?;
-        let mut client = dovetail_testkit::Client::over(socket, None, CONNECT_TIMEOUT)?;
-        client.send_raw(&get)?;
-        let reply = client.read()?;
-        ensure!(!reply.is_error(), "GET: {}", reply.text());
-
-        outcome.latencies.record(start.elapsed(), 1);
-        outcome.requests += 1;
-        outcome.elapsed = begin.elapsed();
-    }
-    Ok(outcome)
+    let mut recorder = recorder?;
+    recorder.unmeasured = unmeasured;
+    Ok(recorder)
 }
 
 /// Asks for many large values at once, and pauses after reading each.

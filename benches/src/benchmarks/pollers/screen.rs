@@ -2,13 +2,17 @@
 
 use dovetail_backends::poller::{AUTO, STANDARD};
 
-use crate::benchmarks::pollers::{Load, P50, P99, PER_WAKEUP, SYSCALLS};
-use crate::benchmarks::replay::{self, RECORDED_REQUESTS};
-use crate::benchmarks::requests::CPU;
+use super::loads::{LOAD, LOADS, Preset};
+use super::{P50, PER_WAKEUP, SYSCALLS};
+use crate::experiment::metrics::{CPU, P99};
+use crate::experiment::parameters::{CORES, SAMPLE, SECONDS};
+use crate::experiment::replay::{self, RECORDED_REQUESTS};
 use crate::measure::{Ratio, Verdict};
 use crate::null::THREADS;
+use crate::parameters::Scenario;
 use crate::plugins;
 use crate::record::{Metric, Row, Section, distinct};
+use crate::report::Table;
 use crate::report::bars::Group;
 use crate::report::blocks::common_parameters;
 use crate::report::screen::baseline::{Baseline, saves_enough};
@@ -16,7 +20,6 @@ use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, c
 use crate::report::screen::{
     Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
 };
-use crate::report::{INVALID, Table};
 use crate::server::Kind;
 
 /// Two counters count as different from this factor on.
@@ -38,7 +41,9 @@ const ABOUT_THREADS: &str = "A thread per connection needs no poller. It only an
 struct Results {
     name: String,
     /// `None` for a recording.
-    load: Option<&'static Load>,
+    load: Option<&'static Preset>,
+    /// The parameters that the user has added to it.
+    overrides: Scenario,
     rows: Vec<Row>,
 }
 
@@ -54,14 +59,14 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     let pollers = rows.iter().filter(|row| !row.kind.is_null());
     let pollers = distinct(pollers.map(|row| row.system.as_str()));
 
-    let flaw = rows.iter().find_map(|row| row.invalid.as_ref());
+    let flaw = rows.iter().find_map(Row::flaw);
     let baseline = baseline(section, &pollers);
-    let advice = match flaw {
-        Some(flaw) if replay::caption(section).is_some() => {
-            Advice::without_verdict(format!("No verdict, because {flaw}."))
-        }
-        _ => advice(section, &loads, &baseline),
-    };
+    let mut advice = advice(section, &loads, &baseline);
+    if let Some(flaw) = flaw
+        && (advice.choices.is_empty() || replay::caption(section).is_some())
+    {
+        advice = Advice::without_verdict(format!("No verdict, because {flaw}."));
+    }
 
     let (caption, table, mut explanation) = match &loads[..] {
         [] => return None,
@@ -100,18 +105,24 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
 
 fn by_load(section: &Section, rows: &[Row]) -> Vec<Results> {
     let common = common_parameters(section);
-    let of_scenario = |scenario| {
-        let load = Load::of(scenario);
-        let varied =
-            scenario.only(|param| param != super::LOAD.name && common.given(param).is_none());
-        let mut name = vec![load.map_or("the recording", |load| load.title).to_owned()];
-        name.extend(
-            load.map(|_| varied.short_name())
-                .filter(|text| !text.is_empty()),
-        );
+    let is_recording = replay::caption(section).is_some();
+    let of_scenario = |scenario: &Scenario| {
+        let load = Preset::of(scenario);
+        let of_run = [SECONDS.name, SAMPLE.name, CORES.name];
+        let overrides = scenario.only(|param| param != LOAD.name && !of_run.contains(&param));
+        let varied = scenario.only(|param| param != LOAD.name && common.given(param).is_none());
+
+        // The title of a load names its defaults.
+        let (title, details) = match load {
+            _ if is_recording => ("the recording", varied),
+            Some(load) if overrides.0.is_empty() => (load.title, varied),
+            _ => (load.map_or("", |load| load.name), overrides.clone()),
+        };
+        let name = format!("{title}, {}", details.short_name());
         Results {
-            name: name.join(", "),
-            load,
+            name: name.trim_matches([',', ' ']).to_owned(),
+            load: load.or((!is_recording).then_some(&LOADS[0])),
+            overrides,
             rows: rows
                 .iter()
                 .filter(|row| row.scenario == *scenario)
@@ -267,7 +278,7 @@ fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline) -> Table {
 
         for results in loads.iter().filter(|results| results.judged_by() == metric) {
             let cell = |system: &&str| match results.row(system) {
-                Some(row) if row.invalid.is_some() => INVALID.to_owned(),
+                Some(row) if let Some(mark) = row.mark() => mark.to_owned(),
                 row => with_unit(row.and_then(|row| row.get(metric)), "us"),
             };
             table.row(
@@ -351,7 +362,11 @@ impl Results {
 
     fn caption(&self, section: &Section) -> String {
         let load = match self.load {
-            Some(load) => format!("In this load, {}.", load.text),
+            Some(load) if self.overrides.0.is_empty() => format!("In this load, {}.", load.text),
+            Some(load) => format!(
+                "By default, {}. This run has {}.",
+                load.text, self.overrides
+            ),
             None => replay::caption(section).unwrap_or_default().to_owned(),
         };
         format!("{ABOUT_POLLERS} {load}")

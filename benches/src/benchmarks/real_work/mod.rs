@@ -25,7 +25,7 @@ use self::batch::Batch;
 use self::data::Data;
 use self::workload::{Definition, Workload, send_items};
 use super::common::{self, CLIENTS, CORES, PIPELINE, SECONDS};
-use crate::load::{Client, CountedLoad, wait_until};
+use crate::load::{Client, Generator, wait_until};
 use crate::measure::Process;
 use crate::parameters::{Parameter, Role, parameters};
 use crate::record::{Metric, Row, Unit};
@@ -114,7 +114,7 @@ struct Application {
 
 /// The connections of an application, and the source of their requests.
 struct Clients {
-    connections: CountedLoad,
+    connections: Generator,
     workload: Box<dyn Workload>,
     data: Data,
 }
@@ -156,7 +156,7 @@ impl Application {
         let mut data = Data::new(items, u32::try_from(scenario.get(CLIENTS))?, trial.seed);
         let item_size = server.watched(|server| fill(server, workload.as_mut(), &mut data))?;
 
-        let connections = CountedLoad::connect(&server, scenario.get(CLIENTS))?;
+        let connections = Generator::connect(&server, scenario.get(CLIENTS))?;
         Ok(Self {
             server,
             clients: Clients {
@@ -288,7 +288,7 @@ impl Clients {
 
         let mut unsent = Vec::from_iter(burst.iter().map(|batches| batches.iter()));
         let mut received = vec![Vec::new(); burst.len()];
-        let outcome = self.connections.run_batches_with(
+        let outcome = self.connections.run_script(
             vec![batches_each as u64; burst.len()],
             |connection, out| {
                 let batch = unsent[connection].next();

@@ -50,7 +50,7 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> 
         if let Some(refusal) = &written.first_refusal {
             bail!("{} writes were refused: {refusal}", written.refused);
         }
-        let per_second = written.count as f64 / written.elapsed.as_secs_f64();
+        let per_second = written.recorder.per_second();
         row.put(THROUGHPUT, per_second);
     }
     time_until_acknowledged(&mut probe).map(drop)

@@ -15,14 +15,17 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::link;
 use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
-use crate::benchmarks::replay::{self, Recording, Replay, SAMPLE, WORKLOAD};
+use crate::experiment::metrics::put_recorder;
+use crate::experiment::parameters::{PRESET_WORKLOAD as WORKLOAD, SAMPLE};
+use crate::experiment::{self, Experiment, replay};
+use crate::load::recorded::Recording;
 use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
 use crate::measure::Latencies;
 use crate::parameters::{Only, Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Outline, Round, Trial};
-use crate::server::initial_keys::{self, SetupTimes};
-use crate::server::{ACK, BROKER, DELAY, Deployment, Files, REPLICAS, Setup, ack};
+use crate::server::initial_keys::SetupTimes;
+use crate::server::{ACK, BROKER, DELAY, Deployment, REPLICAS, ack};
 
 pub(crate) const NAME: &str = "replication";
 
@@ -91,22 +94,20 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(30);
 /// The pause after a probe is random, so that neither the probes nor the failure keep step with the batches of a log.
 pub(super) const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// A row is invalid if less than this share of the offered load could be sent. A brief stall just before the failure
-/// must not suffice.
-const SUSTAINED: f64 = 0.8;
 
 fn round(round: &mut Round) -> Result<()> {
-    let recording = replay::recording(round)?;
+    let workload = replay::workload(round)?;
+    let recording = workload.recording();
     ack::split_systems(round)?;
-    if let Some(recording) = &recording {
-        replay::ensure_writes(recording, "replication")?;
+    if recording.is_some() {
+        replay::ensure_writes(&workload, NAME)?;
         round.systems.retain(|system| !ack::waits(system));
         ensure!(
             !round.systems.is_empty(),
             "ack=wait cannot add WAIT to a recording"
         );
     }
-    round.measure_each(|trial, row| measure(trial, recording.as_ref(), row))
+    round.measure_each(|trial, row| measure(trial, recording, row))
 }
 
 /// What the clients have waited, and the CPU time that the primary has spent on each request, in seconds.
@@ -118,28 +119,26 @@ struct Costs {
 
 fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let files = recording.map_or(Ok(Files::None), |recording| {
-        initial_keys::files(trial.system, trial.testbed, recording)
-    })?;
-    let setup = Setup {
-        files,
-        ..Setup::of(trial)
-    };
-    let mut deployment = Deployment::start(trial.system, trial.testbed, setup)?;
+    let mut load = experiment::load(trial)?;
+    if recording.is_none() {
+        load.workload.preloads.clear();
+    }
+    let mut experiment = Experiment::start(trial, load)?;
+    let deployment = &experiment.deployment;
     deployment.server()?;
     deployment.describe(row);
     if deployment.replicas()?.have_outside_link() {
-        link::measure(trial, &deployment, row)?;
+        link::measure(trial, deployment, row)?;
     }
 
     let length = scenario.get(SECONDS);
     let costs = match recording {
-        Some(recording) => {
-            let costs = run_recording(trial, recording, &deployment, row)?;
-            write_until_failure(trial, &mut deployment, length / 3, row)?;
+        Some(_) => {
+            let costs = run_recording(&experiment, row)?;
+            write_until_failure(trial, &mut experiment.deployment, length / 3, row)?;
             costs
         }
-        None => write_until_failure(trial, &mut deployment, length, row)?,
+        None => write_until_failure(trial, &mut experiment.deployment, length, row)?,
     };
 
     row.put(LATENCY, median_ms(&costs.writes));
@@ -156,20 +155,16 @@ pub(super) fn median_ms(latencies: &Latencies) -> Option<f64> {
     (latencies.count() > 0).then(|| latencies.micros_at(50.0) / 1e3)
 }
 
-fn run_recording(
-    trial: Trial<'_>,
-    recording: &Arc<Recording>,
-    primary: &Deployment,
-    row: &mut Row,
-) -> Result<Costs> {
-    let mut replay = Replay::resume(recording, primary, replay::sample(trial, recording))?;
-    let (replayed, usage) = primary.usage_during(|| replay.run())?;
-    replay::judge(&replay, &replayed, row)?;
-    row.put(MEAN_LATENCY, replayed.outcome.latencies.mean_micros() / 1e3);
+fn run_recording(experiment: &Experiment, row: &mut Row) -> Result<Costs> {
+    let mut clients = experiment.connect()?;
+    let measurement = experiment.observe(|| clients.run())?;
+    experiment.put(&clients, &measurement, row)?;
+    let (run, workload) = (&measurement.recorder, &experiment.load.workload);
+    row.put(MEAN_LATENCY, run.latencies().mean_micros() / 1e3);
     Ok(Costs {
-        cpu: usage.cpu / replayed.outcome.requests as f64,
-        writes: replayed.writes,
-        reads: replayed.reads,
+        cpu: measurement.cpu_us() / 1e6,
+        writes: workload.writes(run),
+        reads: workload.reads(run),
     })
 }
 
@@ -215,7 +210,7 @@ fn write_until_failure(
     if let Some(refusal) = &written.first_refusal {
         bail!("{} writes were refused: {refusal}", written.refused);
     }
-    ensure!(written.count > 0, "no write was acknowledged");
+    ensure!(written.recorder.requests > 0, "no write was acknowledged");
 
     if let Some(promoted) = deployment.replicas()?.promote()? {
         let lost = lost_writes(&written, &mut Client::connect(promoted)?)?;
@@ -226,17 +221,17 @@ fn write_until_failure(
         row.put(KILLS_WITH_LOSS, f64::from(lost > 0.0));
     }
 
-    let per_second = |writes: u64| writes as f64 / written.elapsed.as_secs_f64();
     match rate {
-        0 => row.put(THROUGHPUT, per_second(written.count)),
-        _ => row.put(SENT_WRITES, per_second(written.sent)),
+        0 => row.put(THROUGHPUT, written.recorder.per_second()),
+        _ => row.put(
+            SENT_WRITES,
+            written.sent as f64 / written.recorder.seconds(),
+        ),
     }
-    if per_second(written.sent) < SUSTAINED * f64::from(rate) {
-        row.invalidate("the offered load was not sustained: lower `rate`, or add `clients`");
-    }
+    put_recorder(row, &written.recorder);
     Ok(Costs {
         cpu: usage.cpu / (written.sent + lags.count() + reads.count()) as f64,
-        writes: written.latencies,
+        writes: written.recorder.latencies(),
         reads,
     })
 }

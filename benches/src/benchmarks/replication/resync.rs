@@ -11,7 +11,7 @@ use dovetail_testkit::{Replicated, eventually};
 
 use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{self, BYTES_OR_RANGE, CORES, KEYS, megabytes};
-use crate::load::{Client, OpenLoop, Request, Requests, SET, ValueSizes, wait_until};
+use crate::load::{Background, Client, Request, Requests, SET, wait_until};
 use crate::measure::Process;
 use crate::parameters::{Only, Parameter, Scenario, parameters};
 use crate::record::row::Span;
@@ -136,7 +136,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Replicated, Requests
         let name = format!("CPU time of the {role} in the first full resync");
         row.put(Metric::lower_is_better(name, Unit::Seconds), usage.cpu);
     }
-    Ok((group, common::sets(trial, keys, 1)?))
+    Ok((group, common::sets(trial, keys)?))
 }
 
 /// Lets the replica miss writes, and measures what it needs to catch up.
@@ -172,7 +172,7 @@ fn outage(prepared: (Replicated, Requests), row: &mut Row) -> Result<()> {
     link.set(Direction::FromServer, conditions);
     let writer = match scenario.get(RATE) {
         None => None,
-        Some(rate) => Some(OpenLoop::of_one_writer(rate).send_to(addr, sets)?),
+        Some(rate) => Some(Background::of_one_writer(rate).send_to(addr, sets)?),
     };
     let begin = Instant::now();
     replica.follow(addr_of(&link))?;
@@ -182,7 +182,7 @@ fn outage(prepared: (Replicated, Requests), row: &mut Row) -> Result<()> {
     row.put(SENT, megabytes(link.carried_by_all(Direction::FromServer)));
     let after = primary.info("stats")?;
     if let Some(writer) = writer {
-        writer.finish()?.ensure_accepted()?;
+        writer.finish()?.counts.ensure_accepted()?;
     }
 
     for (field, metric) in COUNTERS {
@@ -207,7 +207,7 @@ fn outage(prepared: (Replicated, Requests), row: &mut Row) -> Result<()> {
 
 /// Overwrites keys until the replication stream has grown by the parameter `missed`.
 fn write_missed(scenario: &Scenario, primary: &mut Client) -> Result<()> {
-    let set = Request::parse(SET, ValueSizes::of(scenario))?;
+    let set = Request::parse(SET, scenario.get(BYTES_OR_RANGE))?;
     let keys = scenario.get(KEYS);
 
     // The sizes of the values may vary, so each SET is measured.

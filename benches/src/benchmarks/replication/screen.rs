@@ -2,11 +2,12 @@
 //!
 //! Invariant: a mode counts as safe only if its shard is linearizable. A few failures without a loss prove nothing.
 
-use crate::benchmarks::replay::{self, WORKLOAD};
 use crate::benchmarks::replication::link::LINK_ACK;
 use crate::benchmarks::replication::modes::{
     LAG, LATENCY, LOST, MEAN_LATENCY, RATE, READ_LATENCY, THROUGHPUT,
 };
+use crate::experiment::parameters::WORKLOAD;
+use crate::experiment::replay;
 use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
 use crate::plugins::{DURABLE, LEASE, LOG, WAIT};
@@ -76,13 +77,13 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     explanation.push(baseline.rule(&rows, "of the latency"));
     explanation.extend((!advice.choices.is_empty()).then(|| ABOUT_HOSTS.to_owned()));
 
-    let mut columns = match scenario.get(WORKLOAD) {
+    let mut columns = match scenario.find(WORKLOAD) {
         Some(_) => RECORDED_COLUMNS.to_vec(),
         None => BUILT_IN_COLUMNS.to_vec(),
     };
     columns.extend(LINK_COLUMNS);
     columns.retain(|&(_, metric)| rows.iter().any(|row| row.series(metric).is_some()));
-    let chart = match scenario.get(WORKLOAD) {
+    let chart = match scenario.find(WORKLOAD) {
         Some(_) => vec![("Time of an average request (ms)", MEAN_LATENCY)],
         None => vec![
             ("Time of a write (ms)", LATENCY),
@@ -206,7 +207,7 @@ fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
     // The invalid mode might have been the right one. A disk that is too slow for durable or a link says nothing about the others.
     if rows
         .iter()
-        .any(|row| row.invalid.is_some() && !is_durable(row) && !has_outside_link(row))
+        .any(|row| row.flaw().is_some() && !is_durable(row) && !has_outside_link(row))
     {
         return Advice::without_verdict(
             "No verdict: some results are invalid, for the reasons below.",
@@ -328,7 +329,7 @@ fn loss(row: &Row) -> String {
     match mean_loss(row) {
         None => "not measured".to_owned(),
         Some(0.0) => "nothing".to_owned(),
-        Some(writes) if row.scenario.get(WORKLOAD).is_some() => {
+        Some(writes) if row.scenario.has(WORKLOAD) => {
             format!("the last {} ms", milliseconds(writes).ceil())
         }
         Some(..1.5) => "about 1 write".to_owned(),
@@ -357,7 +358,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     let mut columns =
         "The times of a write and of a read are medians, from sending it to its reply.".to_owned();
     let has_lag = rows.iter().any(|row| row.series(LAG).is_some());
-    if has_lag && rows[0].scenario.get(WORKLOAD).is_none() {
+    if has_lag && !rows[0].scenario.has(WORKLOAD) {
         columns += " The lag is the time until a replica has a write.";
     }
     let mut remark = |applies: &dyn Fn(&Row) -> bool, text: &str| {

@@ -12,7 +12,8 @@ use dovetail_testkit::value::write_request;
 use super::memtier::Load;
 use super::stream::{Streams, is_staggered};
 use super::suite::Dataset;
-use crate::load::{Client, CountedLoad, Outcome, gcd};
+use crate::load::{Client, Generator, gcd};
+use crate::measure::Recorder;
 use crate::parameters::rounded_down;
 use crate::server::{Deployment, System, Testbed};
 
@@ -94,7 +95,7 @@ pub(super) fn ensure_declared_keys(client: &mut Client, dataset: &Dataset) -> Re
 /// The result of some requests on one server.
 #[derive(Debug)]
 pub(super) struct Sample {
-    pub(super) outcome: Outcome,
+    pub(super) recorder: Recorder,
     /// The CPU time of all threads of the server, in seconds.
     pub(super) cpu: f64,
 }
@@ -107,7 +108,7 @@ pub(super) struct Sample {
 pub(super) struct Runner<'a> {
     server: &'a Deployment,
     load: &'a Load,
-    connections: CountedLoad,
+    connections: Generator,
     streams: Streams<'a>,
     turns_done: u64,
 }
@@ -138,7 +139,7 @@ impl<'a> Runner<'a> {
         Ok(Self {
             server,
             load,
-            connections: CountedLoad::connect(server, usize::try_from(load.connections)?)?,
+            connections: Generator::connect(server, usize::try_from(load.connections)?)?,
             streams: Streams::new(load, seed),
             turns_done: 0,
         })
@@ -158,20 +159,21 @@ impl<'a> Runner<'a> {
         }
 
         thread::sleep(PAUSE);
-        let (outcome, usage) = self.server.usage_during(|| {
-            let outcome = self.connections.run_batches(quotas, |index, out| {
+        let (recorder, usage) = self.server.usage_during(|| {
+            let write = |index, out: &mut Vec<u8>| {
                 (0..depth).for_each(|_| self.streams.write_next(index, out));
                 depth
-            });
+            };
+            let recorder = self.connections.run_script(quotas, write, |_, _| {});
             thread::sleep(PAUSE);
-            outcome
+            recorder
         })?;
 
         let mut cpu = usage.cpu;
-        if outcome.elapsed > 4 * SETTLING {
+        if recorder.elapsed > 4 * SETTLING {
             cpu += self.deferred_cpu()?;
         }
-        Ok(Sample { outcome, cpu })
+        Ok(Sample { recorder, cpu })
     }
 
     /// The CPU time of work that goes on after the last reply, such as lazy freeing, for a second at most.

@@ -17,7 +17,8 @@ use dovetail_base::glob::{self, CaseFold};
 
 use self::measure::{Runner, Sample, calibrate, ensure_declared_keys, start_filled};
 use self::suite::Test;
-use super::common::{self, CORES, SECONDS};
+use super::common::{CORES, SECONDS};
+use crate::experiment::metrics::put_replies;
 use crate::parameters::{Parameter, Role, Scenario, parameters, values_of};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, order, progress};
@@ -324,7 +325,7 @@ fn mean_cpu_seconds(samples: &[Sample]) -> f64 {
     }
     let seconds = samples
         .iter()
-        .map(|sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9);
+        .map(|sample| sample.cpu + sample.recorder.busy.as_secs_f64());
     seconds.sum::<f64>() / samples.len() as f64
 }
 
@@ -363,7 +364,7 @@ fn is_admin(command: &memtier::Command) -> bool {
 
 /// Fails if a load that reads an RDB file has not brought its keys back.
 fn check_loaded_file(server: &Deployment, test: &Test, sample: &Sample) -> Result<()> {
-    if test.dataset.is_in_file && sample.outcome.counts.errors == 0 {
+    if test.dataset.is_in_file && sample.recorder.counts.errors == 0 {
         ensure_declared_keys(&mut server.client()?, &test.dataset)?;
     }
     Ok(())
@@ -392,15 +393,15 @@ fn lookups(server: &Deployment) -> Option<(f64, f64)> {
 
 /// Adds a sample to the row, with notes on anything that makes it less reliable.
 fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
-    let outcome = &sample.outcome;
+    let outcome = &sample.recorder;
     let requests = outcome.requests as f64;
     row.put(CPU, 1e6 * sample.cpu / requests);
     row.put(THROUGHPUT, outcome.per_second() / 1e3);
-    row.put(P99, outcome.latencies.percentiles().p99);
+    row.put(P99, outcome.latencies().percentiles().p99);
     row.put(REQUEST_COUNT, requests);
     row.put(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
     row.put(DIVISOR, test.divisor as f64);
-    common::put_replies(row, &outcome.counts);
+    put_replies(row, &outcome.counts);
 
     if turns < test.load.connections {
         row.note("the requests are so slow that only some of the connections sent any");

@@ -13,11 +13,8 @@ use super::DEPTH;
 use super::dataset::tiered;
 use super::disk::Disk;
 use crate::benchmarks::common::{KEYS, SECONDS};
-use crate::load::{
-    Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Samples, Worker,
-    key_name,
-};
-use crate::measure::Percentiles;
+use crate::load::{Background, Client, Generator, Limit, Probe, Requests, Worker, key_name};
+use crate::measure::{Percentiles, Recorder};
 use crate::parameters::rounded_down;
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
@@ -108,7 +105,7 @@ pub(super) fn cold(
     };
 
     let (raw, run, _) = compare(1, 1)?;
-    let single = run.outcome.latencies.percentiles();
+    let single = run.outcome.latencies().percentiles();
     row.put(SINGLE_P50, single.p50);
     row.put(DISK_SINGLE_P50, raw.median);
 
@@ -118,7 +115,7 @@ pub(super) fn cold(
     row.put(SHARE_OF_DISK, share);
     row.put(COLD_GETS, per_second);
     row.put(DISK_IOPS, raw.per_second);
-    row.put(COLD_P50, run.outcome.latencies.percentiles().p50);
+    row.put(COLD_P50, run.outcome.latencies().percentiles().p50);
     row.put(DISK_P50, raw.median);
     row.put(COLD_CPU, run.cpu_us);
     row.put(FETCHED, has_store.then_some(100.0 * fetched));
@@ -132,14 +129,14 @@ pub(super) fn cold(
 
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let alone = hot_latency(trial, server.addr, None)?;
-    let load = OpenLoop {
+    let load = Background {
         rate: rounded_down(half_of_disk_rate),
         connections: depth,
         pause: PAUSE,
     };
     let load = load.send_to(server.addr, gets(1)?)?;
     let beside = hot_latency(trial, server.addr, Some(&load));
-    load.finish()?.ensure_found()?;
+    load.finish()?.counts.ensure_found()?;
     let beside = beside?;
 
     row.put(TAIL, beside.p999);
@@ -165,8 +162,8 @@ pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
 }
 
 /// Starts a single reader of hot keys, which skips its overdue requests.
-pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Samples>> {
-    Pace::skipping(INTERVAL).send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
+pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Recorder>> {
+    Probe::skipping(INTERVAL).send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
 }
 
 /// Measures the latencies of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
@@ -174,19 +171,22 @@ pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Sam
 fn hot_latency(
     trial: Trial<'_>,
     addr: SocketAddr,
-    load: Option<&Worker<ReplyCounts>>,
+    load: Option<&Worker<Recorder>>,
 ) -> Result<Percentiles> {
     let start = |index: u32| {
-        let pace = Pace::queuing(INTERVAL * READERS, INTERVAL * index);
+        let pace = Probe::queuing(INTERVAL * READERS, INTERVAL * index);
         pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
     };
     let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
     thread::sleep(trial.get(SECONDS));
     load.into_iter().for_each(Worker::ask_to_stop);
     readers.iter().for_each(Worker::ask_to_stop);
-    let samples = Samples::of(readers)?;
+    let mut samples = Recorder::default();
+    for reader in readers {
+        samples.add(reader.finish()?);
+    }
     samples.counts.ensure_found()?;
-    Ok(samples.latencies.percentiles())
+    Ok(samples.latencies().percentiles())
 }
 
 /// GETs of random keys among the first `keys`.
@@ -201,7 +201,7 @@ fn fetches(client: &mut Client) -> u64 {
 
 /// The result of a load of GETs. The numbers are averages for one GET.
 struct Run {
-    outcome: Outcome,
+    outcome: Recorder,
     cpu_us: f64,
     /// The values that were fetched.
     fetched: f64,
@@ -210,14 +210,14 @@ struct Run {
 }
 
 /// Sends GETs as fast as the server answers them.
-fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Result<Run> {
+fn read(trial: Trial<'_>, server: &Server, mut gets: Requests, clients: usize) -> Result<Run> {
     let process = server.process;
     let mut client = server.client()?;
     let read_bytes = || process.fields_of("io")?.integer("read_bytes");
-    let mut generator = Generator::connect(server.addr, clients, gets)?;
+    let mut generator = Generator::connect(server.addr, clients)?;
     let before = (fetches(&mut client), read_bytes()?);
     let limit = Limit::Time(trial.get(SECONDS));
-    let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
+    let (outcome, usage) = process.usage_during(|| generator.run_closed(&mut gets, limit))?;
     outcome.counts.ensure_found()?;
     let requests = outcome.requests as f64;
     Ok(Run {

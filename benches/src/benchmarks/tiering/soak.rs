@@ -109,8 +109,8 @@ fn watch(
         for (index, samples) in ended.into_iter().enumerate() {
             let samples = samples?;
             samples.counts.ensure_found()?;
-            point[index] = samples.latencies.percentiles().max / 1e3;
-            all[index].add(&samples.latencies);
+            point[index] = samples.latencies().percentiles().max / 1e3;
+            all[index].add(&samples.latencies());
         }
 
         if period >= PRINTED {

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::command::{is_message, is_subscription};
 pub(crate) use self::plan::Plan;
-pub(crate) use self::replay::{Replay, Replayed};
+pub(crate) use self::replay::{Initial, Replay, WRITES};
 use crate::report::number;
 use crate::trace::monitor::Line;
 

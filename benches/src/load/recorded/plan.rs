@@ -49,12 +49,12 @@ impl Plan {
         }
     }
 
-    /// The whole recording, each request at its recorded time divided by `speed`.
-    pub(crate) fn open_loop(recording: &Recording, speed: f64) -> Self {
+    /// The same part in an open loop: each request is due at its recorded time divided by `speed`.
+    pub(crate) fn in_open_loop(self, speed: f64) -> Self {
         Self {
             speed: Some(speed),
             clients: Clients::OpenLoop,
-            ..Self::full_speed(recording, 1)
+            ..self
         }
     }
 
@@ -97,7 +97,10 @@ impl Plan {
     pub(super) fn time_limit(self) -> Duration {
         // Even a tiny sample survives a pause of the machine.
         let limit = |length: Duration| (length * SLOWEST).max(Duration::from_secs(1));
-        self.length.map_or(Duration::MAX, limit)
+        match (self.clients, self.length) {
+            (Clients::AsRecorded, Some(length)) => limit(length),
+            _ => Duration::MAX,
+        }
     }
 }
 

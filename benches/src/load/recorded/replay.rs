@@ -12,8 +12,8 @@ use super::plan::Clients;
 use super::{Action, CONTROL, Plan, Recording};
 use crate::load::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use crate::load::replies::Scanner;
-use crate::load::{Client, Endpoint, OpenOutcome, Outcome, ReplyCounts};
-use crate::measure::{Latencies, thread_cpu_ns};
+use crate::load::{Client, Endpoint, ReplyCounts};
+use crate::measure::{Latencies, Offer, Recorder, thread_cpu_ns};
 use crate::record::ReplyLog;
 
 /// With this many steps in flight, the replay waits for replies, so that its buffers stay bounded.
@@ -36,48 +36,24 @@ const TOLERATED_ONE_IN: u64 = 100;
 /// A client that was blocked before the recording began takes a job unseen, so even a tiny dataset can differ by its queue.
 const TOLERATED_KEYS: u64 = 2;
 
-/// The result of a run.
+/// The commands of a replay's [`Recorder`]. Blocking commands are neither, because they wait for other clients.
+const READS: &str = "reads";
+pub(crate) const WRITES: &str = "writes";
+
+/// The latest read and write whose replies were polled for, if they came in time. They stand in for those that include a wakeup.
 #[derive(Debug, Default)]
-pub(crate) struct Replayed {
-    /// The times from sending a request to its reply. Blocking commands are in neither, because they wait for other clients.
-    pub(crate) reads: Latencies,
-    pub(crate) writes: Latencies,
-    /// All requests together, with the elapsed time.
-    pub(crate) outcome: Outcome,
-    /// The latest read and write whose replies were polled for, if they came in time. They stand in for those that include a wakeup.
-    polled: [Option<Duration>; 2],
-    /// The requests that got an error.
-    failed: u64,
-    /// See [`OpenOutcome`].
-    lags: Latencies,
-    busy: Duration,
-}
+struct Polled([Option<Duration>; 2]);
 
-impl Replayed {
-    /// The result of [`Plan::open_loop`], whose schedule has this `length`.
-    pub(crate) fn into_open(self, length: Duration) -> OpenOutcome {
-        OpenOutcome {
-            outcome: self.outcome,
-            length,
-            lags: self.lags,
-            busy: self.busy,
-            ..OpenOutcome::default()
-        }
-    }
-
+impl Polled {
     /// The latency of the step `index` without the time in which the replay woke up, if it `has_slept`.
     fn without_wakeup(
         &mut self,
         index: usize,
-        action: Action,
+        command: usize,
         latency: Duration,
         has_slept: bool,
     ) -> Duration {
-        let polled = match action {
-            Action::Read => &mut self.polled[0],
-            Action::Write => &mut self.polled[1],
-            _ => return latency,
-        };
+        let polled = &mut self.0[command];
         if is_polled(index) {
             *polled = (!has_slept).then_some(latency);
         }
@@ -85,16 +61,6 @@ impl Replayed {
             Some(stand_in) if has_slept && latency < WAKEUP_MAX => stand_in,
             _ => latency,
         }
-    }
-
-    fn add(&mut self, action: Action, latency: Duration, counts: ReplyCounts) {
-        match action {
-            Action::Read => self.reads.record(latency, 1),
-            Action::Write => self.writes.record(latency, 1),
-            Action::Block | Action::Unblock(_) | Action::Subscribe | Action::Upkeep => {}
-        }
-        self.failed += u64::from(counts.errors > 0);
-        self.outcome.counts.add(counts);
     }
 }
 
@@ -116,8 +82,9 @@ fn kind_of(error: &str) -> &'static str {
 
 /// Which of the steps that build the initial state are sent.
 #[derive(Clone, Copy, Debug)]
-enum Initial {
+pub(crate) enum Initial {
     All,
+    /// Only the recorded copies of the keys.
     OnlyCopies,
     /// The server has loaded what [`Self::OnlyCopies`] leaves behind.
     WithoutPlainCopies,
@@ -150,52 +117,34 @@ pub(crate) struct Replay {
     in_flight: BTreeSet<usize>,
     /// The first error on the connection that restores the keys.
     control_error: Option<String>,
+    polled: Polled,
+    /// The requests of the last run that got an error.
+    failed: u64,
     pub(crate) log: ReplyLog,
 }
 
 impl Replay {
-    /// Brings an empty server to the state in which the plan begins, with ordinary commands.
-    pub(crate) fn prepare(
-        recording: &Arc<Recording>,
-        endpoint: impl Into<Endpoint>,
-        plan: Plan,
-    ) -> Result<Self> {
-        Self::begin(recording, endpoint.into(), plan, Initial::All)
-    }
-
-    /// Gives an empty server only the recorded copies of the keys, so that it can save them for [`Self::resume`].
+    /// Gives an empty server only the recorded copies of the keys, so that it can save them for [`Initial::WithoutPlainCopies`].
     pub(crate) fn restore_keys(
         recording: &Arc<Recording>,
         endpoint: impl Into<Endpoint>,
     ) -> Result<()> {
         let plan = Plan::full_speed(recording, RESTORE_DEPTH);
-        let replay = Self::begin(recording, endpoint.into(), plan, Initial::OnlyCopies)?;
+        let replay = Self::connect(recording, endpoint, plan, Initial::OnlyCopies)?;
         match replay.control_error {
             Some(error) => bail!("a key was not restored: {error}"),
             None => Ok(()),
         }
     }
 
-    /// Like [`Self::prepare`], for a server that has loaded the keys of [`Self::restore_keys`].
-    pub(crate) fn resume(
+    /// Brings a server to the state in which the plan begins, with ordinary commands.
+    pub(crate) fn connect(
         recording: &Arc<Recording>,
         endpoint: impl Into<Endpoint>,
         plan: Plan,
-    ) -> Result<Self> {
-        Self::begin(
-            recording,
-            endpoint.into(),
-            plan,
-            Initial::WithoutPlainCopies,
-        )
-    }
-
-    fn begin(
-        recording: &Arc<Recording>,
-        endpoint: Endpoint,
-        plan: Plan,
         initial: Initial,
     ) -> Result<Self> {
+        let endpoint = endpoint.into();
         // A recording names its own databases, and its transactions are not routed.
         ensure!(
             endpoint.owners.is_empty() && endpoint.login.database == 0,
@@ -212,6 +161,8 @@ impl Replay {
             next: 0,
             in_flight: BTreeSet::new(),
             control_error: None,
+            polled: Polled::default(),
+            failed: 0,
             log: ReplyLog::default(),
         };
         replay.ask_for_ids()?;
@@ -251,25 +202,22 @@ impl Replay {
         counts.ensure_accepted()
     }
 
-    /// Replays the rest of the plan.
-    pub(crate) fn run(&mut self) -> Result<Replayed> {
-        self.run_to(self.plan.end, self.plan)
-    }
-
     /// Replays the next of `turns` equal parts of the plan.
-    pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Replayed> {
+    pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Recorder> {
         let steps = (self.plan.end - self.plan.first).div_ceil(turns as usize);
         self.run_to(self.plan.end.min(self.next + steps), self.plan)
     }
 
-    fn run_to(&mut self, mut end: usize, plan: Plan) -> Result<Replayed> {
+    fn run_to(&mut self, mut end: usize, plan: Plan) -> Result<Recorder> {
         let recording = Arc::clone(&self.recording);
         let origin = recording
             .steps
             .get(self.next)
             .map(|step| step.time)
             .unwrap_or_default();
-        let mut replayed = Replayed::default();
+        let mut recorder = Recorder::of([READS, WRITES]);
+        let mut lags = Latencies::default();
+        (self.polled, self.failed) = Default::default();
         let mut written = Vec::new();
         let is_open_loop = plan.clients == Clients::OpenLoop;
         let cpu_before = thread_cpu_ns();
@@ -302,10 +250,8 @@ impl Replay {
                 }
                 self.write_next(if is_open_loop { due } else { now });
                 written.push(step.connection);
-                replayed.outcome.requests += u64::from(step.is_request());
-                replayed
-                    .lags
-                    .record(now - due.max(held_until), step.is_request().into());
+                recorder.requests += u64::from(step.is_request());
+                lags.record(now - due.max(held_until), step.is_request().into());
             }
 
             let has_sent = !written.is_empty();
@@ -323,20 +269,32 @@ impl Replay {
                 sleep = MAX_SLEEP;
             }
 
-            let has_received = self.receive(sleep, &mut replayed)?;
+            let has_received = self.receive(sleep, &mut recorder)?;
             if has_sent || has_received {
                 last_event = Instant::now();
-                replayed.busy += last_event - now;
+                recorder.busy += last_event - now;
             } else if !self.in_flight.is_empty() {
                 ensure_answers(last_event)?;
             }
         }
 
-        replayed.outcome.elapsed = begin.elapsed();
-        replayed.outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(cpu_before);
-        replayed.outcome.latencies.add(&replayed.reads);
-        replayed.outcome.latencies.add(&replayed.writes);
-        Ok(replayed)
+        recorder.elapsed = begin.elapsed();
+        if is_open_loop {
+            let last = recording.steps[..end]
+                .last()
+                .map_or(origin, |step| step.time);
+            recorder.offer = Some(Offer {
+                length: last
+                    .saturating_sub(origin)
+                    .div_f64(plan.speed.unwrap_or(1.0)),
+                requests: recorder.requests,
+                has_backlog: false,
+                lags,
+            });
+        } else {
+            recorder.busy = Duration::from_nanos(thread_cpu_ns().saturating_sub(cpu_before));
+        }
+        Ok(recorder)
     }
 
     /// Whether the next step must wait for replies.
@@ -384,7 +342,7 @@ impl Replay {
     }
 
     /// Waits for events once. Returns whether anything has arrived.
-    fn receive(&mut self, timeout: Duration, replayed: &mut Replayed) -> Result<bool> {
+    fn receive(&mut self, timeout: Duration, recorder: &mut Recorder) -> Result<bool> {
         self.connections
             .await_events(Micros(timeout.as_micros().try_into()?))?;
         let mut has_arrived = false;
@@ -400,7 +358,7 @@ impl Replay {
                     if self.recording.subscribers.contains(&connection) => {}
                 Some(Arrival::Replies(connection, _)) => {
                     let has_slept = !timeout.is_zero() && self.plan.clients == Clients::AsRecorded;
-                    self.sort_replies(connection, &input, has_slept, replayed)?
+                    self.sort_replies(connection, &input, has_slept, recorder)?
                 }
                 Some(Arrival::End(connection)) => {
                     bail!("the server closed connection {connection}")
@@ -416,7 +374,7 @@ impl Replay {
         connection: usize,
         input: &[u8],
         has_slept: bool,
-        replayed: &mut Replayed,
+        recorder: &mut Recorder,
     ) -> Result<()> {
         let now = Instant::now();
         let lane = &mut self.lanes[connection];
@@ -444,11 +402,17 @@ impl Replay {
             if connection == CONTROL && self.control_error.is_none() {
                 self.control_error.clone_from(&counts.first_error);
             }
-            let latency = replayed.without_wakeup(index, step.action, now - start, has_slept);
+            self.failed += u64::from(counts.errors > 0);
+            recorder.counts.add(counts);
+
             if matches!(step.action, Action::Read | Action::Write) {
+                let command = usize::from(step.action == Action::Write);
+                let latency = self
+                    .polled
+                    .without_wakeup(index, command, now - start, has_slept);
+                recorder.record(command, latency, 1);
                 self.log.note(now, latency, 1);
             }
-            replayed.add(step.action, latency, counts);
         }
         Ok(())
     }
@@ -462,13 +426,13 @@ impl Replay {
     }
 
     /// Why the replay differs from the original, if it does. The number of keys is known only for the end of the recording.
-    pub(crate) fn flaw(&self, replayed: &Replayed) -> Result<Option<String>> {
+    pub(crate) fn flaw(&self, recorder: &Recorder) -> Result<Option<String>> {
         if let Some(error) = &self.control_error {
             return Ok(Some(format!("a key was not restored or expired: {error}")));
         }
 
-        let (failed, requests) = (replayed.failed, replayed.outcome.requests);
-        if let Some(error) = &replayed.outcome.counts.first_error
+        let (failed, requests) = (self.failed, recorder.requests);
+        if let Some(error) = &recorder.counts.first_error
             && failed > requests / TOLERATED_ONE_IN
         {
             return Ok(Some(format!(

@@ -159,8 +159,8 @@ fn stored_recordings_replay_to_the_keys_that_their_server_had() {
         let recording = Arc::new(reader::read(file).unwrap());
         let server = dovetail_server::TestServer::start().unwrap();
         let plan = Plan::full_speed(&recording, 1);
-        let mut replay = Replay::prepare(&recording, server.address(), plan).unwrap();
-        let replayed = replay.run().unwrap();
+        let mut replay = Replay::connect(&recording, server.address(), plan, Initial::All).unwrap();
+        let replayed = replay.run_turn(1).unwrap();
         assert_eq!(replay.flaw(&replayed).unwrap(), None);
 
         let mut client = Client::connect(server.address()).unwrap();
@@ -212,12 +212,18 @@ fn only_a_recorded_pipeline_has_several_requests_in_flight() {
         }
     });
     let plan = Plan::sample(&recording, Duration::from_secs(1));
-    let mut replay = Replay::prepare(&recording, server.addr, plan).unwrap();
-    let replayed = replay.run().unwrap();
+    let mut replay = Replay::connect(&recording, server.addr, plan, Initial::All).unwrap();
+    let replayed = replay.run_turn(1).unwrap();
 
     // A read that was sent behind the writes would have waited for all of the run but 200 us.
-    let read = Duration::from_secs_f64(replayed.reads.percentiles().max / 1e6);
-    assert!(read + STALL / 2 < replayed.outcome.elapsed, "{replayed:?}");
+    let read = Duration::from_secs_f64(
+        replayed
+            .latencies_of(|name| name != WRITES)
+            .percentiles()
+            .max
+            / 1e6,
+    );
+    assert!(read + STALL / 2 < replayed.elapsed, "{replayed:?}");
 }
 
 #[test]
@@ -279,19 +285,25 @@ const MONITOR: &str = r#"OK
 fn each_client_sends_its_commands_in_order_on_its_own_connection() {
     let recording = Arc::new(reader::read(MONITOR.as_bytes()).unwrap());
     for (plan, least_millis) in [
-        (Plan::open_loop(&recording, 2.0), 10),
+        (Plan::full_speed(&recording, 1).in_open_loop(2.0), 10),
         (Plan::full_speed(&recording, 1), 0),
     ] {
         let server = TestServer::start(3, |_| {});
-        let replayed = Replay::prepare(&recording, server.addr, plan)
+        let replayed = Replay::connect(&recording, server.addr, plan, Initial::All)
             .unwrap()
-            .run()
+            .run_turn(1)
             .unwrap();
         assert!(
-            replayed.outcome.elapsed.as_millis() >= least_millis,
+            replayed.elapsed.as_millis() >= least_millis,
             "nothing is sent early"
         );
-        assert_eq!((replayed.reads.count(), replayed.writes.count()), (3, 2));
+        assert_eq!(
+            (
+                replayed.latencies_of(|name| name != WRITES).count(),
+                replayed.latencies_of(|name| name == WRITES).count()
+            ),
+            (3, 2)
+        );
         let expected = [
             vec![],
             vec!["SELECT 2", "SET a b ] \"x", "multi", "JSON.GET d", "exec"],

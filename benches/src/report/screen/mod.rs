@@ -2,7 +2,7 @@
 //! paste, one table, and what its columns mean.
 //!
 //! Invariants: 1. a difference that is not certain is never claimed; 2. the table has the figure that has decided;
-//! 3. an invalid row is not ranked; 4. each block of directives is a row of the table, and is complete.
+//! 3. an invalid or saturated row is not ranked; 4. each block of directives is a row of the table, and is complete.
 //! Not here: the other metrics, which the HTML page folds away.
 
 pub(crate) mod baseline;
@@ -11,7 +11,7 @@ pub(crate) mod ranking;
 
 use super::advice::wrapped;
 use super::bars::Group;
-use super::{INVALID, Table, thousands};
+use super::{Table, thousands};
 
 use crate::record::{Metric, Row, Section};
 use crate::server::Kind;
@@ -178,8 +178,8 @@ pub(crate) fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec
 
 /// The first cell of a row's line.
 pub(crate) fn name_cell(row: &Row) -> String {
-    match row.invalid {
-        Some(_) => format!("{} ({INVALID})", row.system),
+    match row.mark() {
+        Some(mark) => format!("{} ({mark})", row.system),
         None => row.system.clone(),
     }
 }

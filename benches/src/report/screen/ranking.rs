@@ -9,9 +9,9 @@ use crate::report::{Table, number};
 pub(crate) const TOO_FEW_ROUNDS: &str =
     "No verdict: that takes at least two backends and five rounds.";
 
-/// How many times worse `row` is than `reference` in `metric`. `None` if one is invalid or has too few rounds.
+/// How many times worse `row` is than `reference` in `metric`. `None` if one has a flaw or too few rounds.
 pub(crate) fn cost_ratio(row: &Row, reference: &Row, metric: Metric) -> Option<Ratio> {
-    if row.invalid.is_some() || reference.invalid.is_some() {
+    if row.flaw().is_some() || reference.flaw().is_some() {
         return None;
     }
     let (own, other) = (row.series(metric)?, reference.series(metric)?);
@@ -36,7 +36,7 @@ pub(crate) fn bars(
     advice: &Advice,
 ) -> Group {
     let bar = |row: &Row| {
-        let value = row.get(metric).filter(|_| row.invalid.is_none())?;
+        let value = row.get(metric).filter(|_| row.flaw().is_none())?;
         Some(Bar::plain(
             &row.system,
             factor * value,
@@ -129,7 +129,7 @@ pub(crate) struct Ranking<'a> {
 }
 
 impl<'a> Ranking<'a> {
-    /// Leaves out invalid rows and references. `None` unless two rows with enough rounds remain.
+    /// Leaves out rows with a flaw, and references. `None` unless two rows with enough rounds remain.
     pub(crate) fn by(rows: impl IntoIterator<Item = &'a Row>, metric: Metric) -> Option<Self> {
         let competes = |row: &&Row| !row.kind.is_null() && cost_ratio(row, row, metric).is_some();
         let rows = Vec::from_iter(rows.into_iter().filter(competes));

@@ -23,7 +23,7 @@ use self::classify::Evidence;
 pub(crate) use self::families::Family;
 use super::application::{Action, Application, CacheDatabase, Object, OtherKeys, Step};
 use super::{EVICTABLE, GETS_MAX, TOO_SHORT};
-use crate::benchmarks::replay::WORKLOAD;
+use crate::benchmarks::eviction::WORKLOAD;
 use crate::load::recorded::{LargeKey, Mark, RECORDER, RecordedServer, TRUNCATED, Totals};
 use crate::parameters::Scenario;
 use crate::report::thousands;

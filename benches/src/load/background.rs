@@ -1,34 +1,27 @@
-//! Sends requests when they are due, however many their connection has in flight.
-//!
-//! So a slow server gets a load in the background at the same rate as a fast one.
+//! A load in the background: an open loop in a thread of its own, whose latency is not measured.
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail};
-use dovetail_base::Micros;
+use anyhow::Result;
 
-use super::connections::{Arrival, Connections, ensure_answers};
-use super::replies::ReplyCounts;
+use super::connections::Connections;
+use super::generator::{Generator, Waiting};
 use super::request::Requests;
+use super::schedule::{Arrivals, Schedule};
 use super::worker::Worker;
+use crate::measure::Recorder;
 
-/// The timeout of each wait for replies. After it, the thread sends the requests that have become due.
-const LONGEST_WAIT: Micros = Micros(1_000);
-
-/// A load in the background, at a fixed rate. Its connections take turns, and its latency is not measured.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OpenLoop {
-    /// Batches per second.
+pub(crate) struct Background {
+    /// Requests per second.
     pub(crate) rate: u32,
     pub(crate) connections: usize,
-    /// How long the thread sleeps in each iteration. The requests that become due meanwhile are sent together.
+    /// See [`Waiting::Sleeps`].
     pub(crate) pause: Duration,
 }
 
-impl OpenLoop {
+impl Background {
     /// A load with one connection, which sends all due requests once per millisecond.
     pub(crate) fn of_one_writer(rate: u32) -> Self {
         Self {
@@ -44,43 +37,19 @@ impl OpenLoop {
         self,
         addr: SocketAddr,
         mut requests: Requests,
-    ) -> Result<Worker<ReplyCounts>> {
-        let mut connections = Connections::open(addr, self.connections)?;
+    ) -> Result<Worker<Recorder>> {
+        let connections = Connections::open(addr, self.connections)?;
+        let mut generator = Generator::over(connections, self.connections);
+        generator.waiting = Waiting::Sleeps(self.pause);
+        let schedule = Schedule {
+            rate: self.rate.into(),
+            arrivals: Arrivals::Uniform,
+            length: Duration::MAX,
+            seed: 0,
+        };
         Ok(Worker::start(move |stop| {
-            let begin = Instant::now();
-            let mut last_event = begin;
-            let mut counts = ReplyCounts::default();
-            let (mut batches, mut sent) = (0, 0);
-            loop {
-                if counts.replies >= sent {
-                    last_event = Instant::now();
-                }
-                if !stop.load(Ordering::Relaxed) {
-                    let due = self.batches_due(begin.elapsed())?;
-                    for index in (batches..due).map(|batch| batch % self.connections) {
-                        sent += requests.write_batch(connections.output_of(index));
-                    }
-                    (0..self.connections).for_each(|index| connections.send_output(index));
-                    batches = due;
-                } else if counts.replies >= sent {
-                    return Ok(counts);
-                }
-
-                thread::sleep(self.pause);
-                connections.await_events(LONGEST_WAIT)?;
-                while let Some(arrival) = connections.arrival(&mut counts)? {
-                    match arrival {
-                        Arrival::Replies(..) => last_event = Instant::now(),
-                        Arrival::End(index) => bail!("the server closed connection {index}"),
-                    }
-                }
-                ensure_answers(last_event)?;
-            }
+            generator.run_open_until(&mut requests, schedule, stop)
         }))
-    }
-
-    fn batches_due(&self, elapsed: Duration) -> Result<usize> {
-        Ok(usize::try_from((elapsed * self.rate).as_secs())?)
     }
 }
 
@@ -89,17 +58,17 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
     use std::sync::mpsc;
+    use std::thread;
 
     use super::*;
 
     const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-    fn start(addr: SocketAddr, connections: usize) -> Worker<ReplyCounts> {
-        let load = OpenLoop {
+    fn start(addr: SocketAddr, connections: usize) -> Worker<Recorder> {
+        let load = Background {
             connections,
-            ..OpenLoop::of_one_writer(10_000)
+            ..Background::of_one_writer(10_000)
         };
-        assert_eq!(load.batches_due(Duration::from_millis(500)).unwrap(), 5_000);
         let pings = Requests::of_command("PING", 0, 1, 1, 1).unwrap();
         load.send_to(addr, pings).unwrap()
     }
@@ -134,8 +103,8 @@ mod tests {
         });
         let load = start(addr, 1);
         many_came.recv().unwrap();
-        let counts = load.finish().unwrap();
-        assert_eq!(counts.replies, server.join().unwrap() as u64);
+        let run = load.finish().unwrap();
+        assert_eq!(run.requests, server.join().unwrap() as u64);
     }
 
     #[test]

@@ -13,39 +13,18 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::client::Client;
-use super::replies::ReplyCounts;
 use super::request::Requests;
+use super::source::Source as _;
 use super::worker::Worker;
-use crate::measure::{Latencies, ThreadClock};
+use crate::measure::{Recorder, ThreadClock};
 
 /// The longest sleep, so that a client soon notices that it must stop.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
-/// The latencies that one or several clients have measured.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Samples {
-    /// How long each request waited for its reply.
-    pub(crate) latencies: Latencies,
-    pub(crate) counts: ReplyCounts,
-}
-
-impl Samples {
-    /// Stops the clients and merges their measurements.
-    pub(crate) fn of(clients: Vec<Worker<Self>>) -> Result<Self> {
-        let mut all = Self::default();
-        for client in clients {
-            let samples = client.finish()?;
-            all.latencies.add(&samples.latencies);
-            all.counts.add(samples.counts);
-        }
-        Ok(all)
-    }
-}
-
 /// The times at which a client sends its requests, counted from its start. They are the times that the client would
 /// have if it added no delay itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Probe {
     /// The time from one request to the next.
     interval: Duration,
     /// When the next request is due.
@@ -56,7 +35,7 @@ pub(crate) struct Pace {
     skips_overdue: bool,
 }
 
-impl Pace {
+impl Probe {
     /// A client that sends overdue requests late, one after the other. Many independent users would see its latencies.
     pub(crate) fn queuing(interval: Duration, first: Duration) -> Self {
         Self {
@@ -75,17 +54,17 @@ impl Pace {
         }
     }
 
-    /// Connects and starts a worker that sends one request at a time. When asked to stop, it first sends the overdue
+    /// Connects and starts a worker that sends one request at a time, all with the same command. When asked to stop, it first sends the overdue
     /// requests, so that their latencies count.
     pub(crate) fn send_to(
         mut self,
         addr: SocketAddr,
         mut requests: Requests,
-    ) -> Result<Worker<Samples>> {
+    ) -> Result<Worker<Recorder>> {
         let mut client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| {
             let clock = ThreadClock::of_this_thread()?;
-            let mut samples = Samples::default();
+            let mut recorder = requests.recorder();
 
             let mut request = Vec::new();
             let begin = Instant::now();
@@ -95,7 +74,8 @@ impl Pace {
                     end = begin.elapsed();
                 }
                 if self.due >= end {
-                    return Ok(samples);
+                    recorder.elapsed = begin.elapsed();
+                    return Ok(recorder);
                 }
                 let early = self.due.saturating_sub(begin.elapsed());
                 if !early.is_zero() {
@@ -107,7 +87,7 @@ impl Pace {
                 let before = clock.times()?;
                 let sent = Instant::now();
                 client.send_requests(&request)?;
-                client.count_replies(1, &mut samples.counts)?;
+                client.count_replies(1, &mut recorder.counts)?;
                 let took = sent.elapsed();
                 let run_queue_wait = Duration::from_nanos(clock.times()?.since(before).wait_ns);
                 let took = took.saturating_sub(run_queue_wait);
@@ -117,7 +97,8 @@ impl Pace {
                 } else {
                     self.answered(took)
                 };
-                samples.latencies.record(latency, 1);
+                recorder.requests += 1;
+                recorder.record(0, latency, 1);
             }
         }))
     }
@@ -148,7 +129,7 @@ mod tests {
 
     #[test]
     fn late_reply_delays_the_requests_that_are_due_meanwhile() {
-        let mut schedule = Pace::queuing(MS(10), MS(3));
+        let mut schedule = Probe::queuing(MS(10), MS(3));
         let took = [1, 25, 1, 1, 1, 1];
         let samples = took.map(|took| schedule.answered(MS(took)));
         assert_eq!(samples, [1, 25, 16, 7, 1, 1].map(MS));
@@ -163,7 +144,7 @@ mod tests {
     fn stopped_client_sends_all_requests_that_are_due() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let pings = Requests::of_command("PING", 0, 1, 1, 1).unwrap();
-        let pace = Pace::queuing(Duration::from_micros(100), Duration::ZERO);
+        let pace = Probe::queuing(Duration::from_micros(100), Duration::ZERO);
         let client = pace.send_to(listener.local_addr().unwrap(), pings).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         let mut request = [0; b"*1\r\n$4\r\nPING\r\n".len()];
@@ -180,24 +161,8 @@ mod tests {
             server.write_all(b"+PONG\r\n").unwrap();
             answered += 1;
         }
-        let samples = client.finish().unwrap();
+        let run = client.finish().unwrap();
         assert!(answered > 10, "{answered}");
-        assert_eq!(samples.counts.replies, answered);
-    }
-
-    #[test]
-    fn waits_of_several_clients_are_added() {
-        let client = |latency| {
-            Worker::start(move |_| {
-                let mut one = Samples::default();
-                one.latencies.record(MS(latency), 1);
-                one.counts.replies = 1;
-                Ok(one)
-            })
-        };
-        let all = Samples::of(vec![client(1), client(50)]).unwrap();
-        assert_eq!((all.latencies.at_least(MS(10)), all.counts.replies), (1, 2));
-        let points = all.latencies.percentiles();
-        assert!(points.p50 < 1_010.0 && points.max >= 50_000.0, "{points:?}");
+        assert_eq!(run.requests, answered);
     }
 }

@@ -1,0 +1,323 @@
+//! An experiment: a [`Deployment`] under a [`Load`], as a [`Recorder`] sees it.
+//!
+//! [`measure_round`] is a whole benchmark. A preset takes the steps itself, and adds metrics of its own between them:
+//!
+//! ```text
+//! let experiment = Experiment::start(trial, experiment::load(trial)?)?;
+//! let mut clients = experiment.connect()?;
+//! let measurement = experiment.observe(|| clients.run())?;
+//! experiment.put(&clients, &measurement, row)?;
+//! ```
+
+pub(crate) mod metrics;
+mod open_loop;
+pub(crate) mod parameters;
+pub(crate) mod replay;
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dovetail_testkit::proxy::Proxy;
+
+use self::metrics::SYSCALLS_PER_REQUEST;
+pub(crate) use self::parameters::load;
+use self::parameters::{RTT, SYSCALLS};
+use crate::load::recorded::Initial;
+use crate::load::{Clients, Endpoint, Limit, Load, Pace, SET, Times, Waiting};
+use crate::measure::{COUNTER, Recorder, ThreadClock, Usage};
+use crate::record::Row;
+use crate::round::{Round, Trial};
+use crate::server::{Counters, Deployment, Files, Setup, initial_keys};
+
+/// How long a load runs before the measurement starts.
+pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
+
+/// The default of the directive `maxclients`, and the connections that a measurement needs besides those of its load.
+const MAXCLIENTS: usize = 10_000;
+const SPARE_CONNECTIONS: usize = 200;
+
+/// The minimum number of batches in a closed loop that counts system calls: in total, and per connection.
+const COUNTED_BATCHES: usize = 20_000;
+const COUNTED_BATCHES_EACH: usize = 20;
+
+/// Running servers that have the data for a load.
+#[derive(Debug)]
+pub(crate) struct Experiment {
+    pub(crate) deployment: Deployment,
+    pub(crate) load: Load,
+    /// The way of the clients, which leads through the `proxies` if there is a round-trip time.
+    pub(crate) endpoint: Endpoint,
+    proxies: Vec<Proxy>,
+    /// The preloads that the servers have got.
+    written: Vec<(String, Times)>,
+    /// What a replay must still send before it begins.
+    initial: Initial,
+    maxclients: usize,
+}
+
+/// One run of a load.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Measurement {
+    pub(crate) recorder: Recorder,
+    /// What the servers have used and counted meanwhile.
+    pub(crate) usage: Usage,
+    pub(crate) counters: Counters,
+    /// The time in which the clients were ready to run, but another thread had their core.
+    preempted: Duration,
+}
+
+/// Measures each system in each scenario. A server is reused until a load needs other data.
+pub(crate) fn measure_round(round: &mut Round) -> Result<()> {
+    round.measure_prepared(
+        &mut Experiment::prepare,
+        &mut |trial, experiment, row| match experiment {
+            Some(experiment) => experiment.watched(|experiment| experiment.measure(trial, row)),
+            None => Ok(()),
+        },
+    )
+}
+
+impl Experiment {
+    /// [`Self::reusing`] for the load that the scenario describes, in the form that a [`Round`] takes.
+    #[expect(
+        clippy::option_option,
+        reason = "the round passes the earlier result, if there is one"
+    )]
+    pub(crate) fn prepare(trial: Trial<'_>, earlier: Option<Option<Self>>) -> Result<Option<Self>> {
+        Self::reusing(trial, load(trial)?, earlier.flatten())
+    }
+
+    /// An experiment on the `earlier` servers if they suit the load, or else on new ones. `None` for a null responder that does not
+    /// know the replies of the workload.
+    pub(crate) fn reusing(
+        trial: Trial<'_>,
+        load: Load,
+        earlier: Option<Self>,
+    ) -> Result<Option<Self>> {
+        if trial.system.kind.is_null() && !load.workload.suits_null_responder() {
+            return Ok(None);
+        }
+
+        // Earlier servers that do not suit stop before the new ones start.
+        let reusable = earlier.filter(|earlier| {
+            load.workload.can_follow(&earlier.load.workload)
+                && maxclients_for(&load) <= earlier.maxclients
+        });
+        let Some(mut experiment) = reusable else {
+            return Self::start(trial, load).map(Some);
+        };
+        experiment.load = load;
+        experiment.set_up(trial)?;
+        Ok(Some(experiment))
+    }
+
+    /// Starts the deployment that the scenario describes, and writes the data for `load`.
+    pub(crate) fn start(trial: Trial<'_>, load: Load) -> Result<Self> {
+        let mut system = trial.system.clone();
+        let maxclients = maxclients_for(&load);
+        if maxclients > MAXCLIENTS && system.remote.is_none() {
+            system = system.with_defaults(["--maxclients", &maxclients.to_string()]);
+        }
+
+        // A sample is short, so restoring the keys with commands would take most of the time.
+        let mut setup = Setup::of(trial);
+        let mut initial = Initial::All;
+        if let (Some(recording), Pace::Recorded(plan)) = (load.workload.recording(), load.pace)
+            && plan.length().is_some()
+            && system.takes_files()
+            && matches!(setup.files, Files::None)
+        {
+            setup.files = initial_keys::files(&system, trial.testbed, recording)?;
+            initial = Initial::WithoutPlainCopies;
+        }
+
+        let deployment = Deployment::start(&system, trial.testbed, setup)?;
+        let mut experiment = Self {
+            endpoint: deployment.endpoint.clone(),
+            deployment,
+            load,
+            proxies: Vec::new(),
+            written: Vec::new(),
+            initial,
+            maxclients,
+        };
+        experiment.set_up(trial)?;
+        Ok(experiment)
+    }
+
+    /// Makes the running servers and the way to them ready for the load.
+    fn set_up(&mut self, trial: Trial<'_>) -> Result<()> {
+        trial.system.ensure_room_for(self.load.connections())?;
+        let rtt = trial.get(RTT).unwrap_or_default();
+        (self.endpoint, self.proxies) = delayed(&self.deployment.endpoint, rtt / 2)?;
+        self.watched(|experiment| experiment.fill(trial))
+    }
+
+    fn fill(&mut self, trial: Trial<'_>) -> Result<()> {
+        let mut client = self.deployment.client()?;
+        if trial.system.kind.is_null() {
+            // The null responder stores nothing, but takes the length of its replies from the last SET.
+            return client.repeat_command(1, SET, self.load.sizes.mean());
+        }
+        let command = trial.get(parameters::WORKLOAD).split_whitespace();
+        self.endpoint.configured.note(command);
+        self.load.fill(&mut client, &mut self.written)
+    }
+
+    /// Runs `work`. If a local server has exited meanwhile, the error reports the exit.
+    pub(crate) fn watched<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let result = work(self);
+        self.deployment.watched(|_| result)
+    }
+
+    pub(crate) fn connect(&self) -> Result<Clients> {
+        let mut clients = Clients::connect(&self.load, &self.endpoint, self.initial)?;
+        if self.has_neighbours() {
+            clients.set_waiting(Waiting::Yields);
+        }
+        Ok(clients)
+    }
+
+    /// Whether replicas or proxies run on the core of the clients.
+    fn has_neighbours(&self) -> bool {
+        self.deployment.replicas().is_ok() || !self.proxies.is_empty()
+    }
+
+    /// Runs clients, and reads the servers' CPU time and counters before and after.
+    pub(crate) fn observe(&self, run: impl FnOnce() -> Result<Recorder>) -> Result<Measurement> {
+        let clock = ThreadClock::of_this_thread()?;
+        let timed = || {
+            let before = clock.times()?;
+            Ok((run()?, clock.times()?.since(before)))
+        };
+        let deployment = &self.deployment;
+        let (((mut recorder, times), usage), counters) =
+            deployment.counters_during(|| deployment.usage_during(timed))?;
+
+        if self.load.workload.has_unknown_commands {
+            recorder.counts.excuse_unknown_commands();
+        }
+        Ok(Measurement {
+            recorder,
+            usage,
+            counters,
+            preempted: Duration::from_nanos(times.wait_ns),
+        })
+    }
+
+    /// Adds to the row what every experiment has: the CPU time, the histograms, the counters, and all that makes it unfit for a verdict.
+    pub(crate) fn put(
+        &self,
+        clients: &Clients,
+        measurement: &Measurement,
+        row: &mut Row,
+    ) -> Result<()> {
+        let recorder = &measurement.recorder;
+        row.put(metrics::CPU, measurement.cpu_us());
+        metrics::put_recorder(row, recorder);
+        measurement.counters.put_backends(row, recorder.served());
+        self.deployment.describe(row);
+
+        if let Some(replay) = clients.replay() {
+            return replay::judge(replay, recorder, row);
+        }
+        metrics::put_replies(row, &recorder.counts);
+        metrics::put_misses(row, &self.load.workload, &recorder.counts);
+        Ok(())
+    }
+
+    /// Connects, warms up, runs the load, and fills the row.
+    fn measure(&mut self, trial: Trial<'_>, row: &mut Row) -> Result<()> {
+        let shares_core = self.has_neighbours() || trial.testbed.pinning.is_shared();
+        let mut repeats = 0;
+        let (mut clients, measurement) = loop {
+            let mut clients = self.connect()?;
+            if shares_core {
+                clients.set_waiting(Waiting::Yields);
+            }
+            clients.warm_up(WARM_UP)?;
+            let measurement = self.observe(|| clients.run())?;
+
+            // A recording needs a new server for each replay.
+            let may_repeat =
+                repeats < open_loop::REPEATS && !shares_core && clients.replay().is_none();
+            if !(may_repeat && open_loop::has_stalled(trial, &measurement)) {
+                break (clients, measurement);
+            }
+            repeats += 1;
+            self.fill(trial)?;
+        };
+
+        self.put(&clients, &measurement, row)?;
+        if measurement.recorder.offer.is_some() {
+            open_loop::put(trial, row, &measurement, shares_core);
+            row.put(
+                open_loop::REPEATED,
+                (repeats > 0).then(|| f64::from(repeats)),
+            );
+        } else {
+            row.put(metrics::THROUGHPUT, measurement.recorder.per_second() / 1e3);
+            metrics::put_closed_loop(trial, row, &measurement);
+        }
+
+        if let Pace::Closed(limit) = &mut clients.pace {
+            let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * self.load.clients);
+            *limit = Limit::Requests((batches * self.load.pipeline) as u64);
+        }
+        if let Some((run, calls)) = self.count_syscalls(trial, &mut clients, &[])? {
+            row.put(SYSCALLS_PER_REQUEST, calls / run.requests as f64);
+        }
+        Ok(())
+    }
+
+    /// If the user has asked for it, runs the clients again, and counts the system calls with these `names`, or else all. That
+    /// needs a run of its own, because it slows the server down.
+    pub(crate) fn count_syscalls(
+        &self,
+        trial: Trial<'_>,
+        clients: &mut Clients,
+        names: &[&str],
+    ) -> Result<Option<(Recorder, f64)>> {
+        if trial.is_first
+            && trial.get(SYSCALLS)
+            && let Some(counter) = *COUNTER
+            && let Some(process) = self.deployment.process()
+        {
+            let scratch = trial.testbed.scratch()?;
+            let (run, calls) =
+                counter.calls_during(process, names, scratch.path(), || clients.run())?;
+            return Ok(Some((run, calls as f64)));
+        }
+        Ok(None)
+    }
+}
+
+impl Measurement {
+    /// The servers' CPU time per request, in microseconds.
+    pub(crate) fn cpu_us(&self) -> f64 {
+        1e6 * self.usage.cpu / self.recorder.served()
+    }
+}
+
+fn maxclients_for(load: &Load) -> usize {
+    MAXCLIENTS.max(load.connections() + SPARE_CONNECTIONS)
+}
+
+/// The way through proxies that delay each direction by `one_way`, and these proxies.
+fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Proxy>)> {
+    let mut endpoint = endpoint.clone();
+    if one_way.is_zero() {
+        return Ok((endpoint, Vec::new()));
+    }
+
+    let mut proxies = Vec::new();
+    for node in &mut endpoint.nodes {
+        let is_local = node.addr.ip() == Ipv4Addr::LOCALHOST;
+        ensure!(is_local, "rtt needs a server on 127.0.0.1");
+        let proxy = Proxy::with_delay(node.addr.port(), one_way)?;
+        node.addr.set_port(proxy.port());
+        proxies.push(proxy);
+    }
+    Ok((endpoint, proxies))
+}

@@ -1,0 +1,80 @@
+//! What the clients of an experiment do, and the data that they need.
+
+use anyhow::Result;
+
+use super::client::Client;
+use super::generator::Limit;
+use super::keys::{Distribution, KeyStream};
+use super::recorded::Plan;
+use super::request::Requests;
+use super::schedule::Schedule;
+use super::sizes::ValueSizes;
+use super::workload::{SUBSCRIBERS, Times, Traffic, Workload};
+use super::ycsb::Ycsb;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Load {
+    pub(crate) workload: Workload,
+    pub(crate) pace: Pace,
+    pub(crate) clients: usize,
+    /// Further connections, which send nothing.
+    pub(crate) idle: usize,
+    pub(crate) pipeline: usize,
+    pub(crate) sizes: ValueSizes,
+    pub(crate) keys: u32,
+    pub(crate) distribution: Distribution,
+    /// Whether each pipeline gets a new connection.
+    pub(crate) reconnects: bool,
+    /// Whether WAIT follows each pipeline.
+    pub(crate) sends_wait: bool,
+    pub(crate) seed: u64,
+}
+
+/// When the clients send their requests, and for how long.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pace {
+    /// Each when its earlier ones are answered.
+    Closed(Limit),
+    /// When they are due, however late the replies are.
+    Rate(Schedule),
+    /// As the plan for a recording says.
+    Recorded(Plan),
+}
+
+impl Load {
+    /// How many connections are open at a time.
+    pub(crate) fn connections(&self) -> usize {
+        self.idle
+            + match self.workload.recording() {
+                Some(recording) => recording.connections,
+                None if self.workload.has_subscribers => 1 + SUBSCRIBERS,
+                None => self.clients,
+            }
+    }
+
+    /// The endless requests of a mix.
+    pub(crate) fn requests(&self) -> Requests {
+        let Workload { mix, order, .. } = &self.workload;
+        let distribution = self.workload.distribution.unwrap_or(self.distribution);
+        let keys = KeyStream::new(distribution, self.keys, self.seed);
+        Requests::new(mix, *order, self.pipeline, keys, self.seed)
+    }
+
+    /// Writes the data that the workload needs. `written` has the preloads that the server has got before, and gains the new ones.
+    pub(crate) fn fill(
+        &self,
+        client: &mut Client,
+        written: &mut Vec<(String, Times)>,
+    ) -> Result<()> {
+        if let Traffic::Ycsb(_) = self.workload.traffic {
+            Ycsb::load(client, self.keys)?;
+        }
+        for preload @ (command, times) in &self.workload.preloads {
+            if matches!(times, Times::Always(_)) || !written.contains(preload) {
+                client.repeat_command(times.with_keys(self.keys), command, self.sizes)?;
+                written.push(preload.clone());
+            }
+        }
+        Ok(())
+    }
+}
