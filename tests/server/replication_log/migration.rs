@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dovetail_aof::{AofItem, Reader};
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::{Node, Server, until};
+use dovetail_tests::{Node, Server};
 
 use crate::group::{await_stored, launch};
 
@@ -69,8 +69,9 @@ fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     from.expect("RPUSH b 1", ":1\r\n")?;
     let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target_id}");
     from.expect(&request, "+OK\r\n")?;
-    until("the deletion of the key", || {
-        Ok((from.run("DBSIZE")?.integer() == Some(0)).then_some(()))
+    // `DBSIZE` leaves the key out before it is deleted.
+    from.await_info("the deletion of the key", |info| {
+        Ok(info.get("db0").is_none())
     })?;
     to.expect("RPUSH b 2", ":2\r\n")?;
 
