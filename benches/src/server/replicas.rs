@@ -171,10 +171,7 @@ impl Replicas {
     ) -> Result<Vec<Node>> {
         let shards = primaries.len();
         primaries.extend(testbed.replicas(&self.of_replica, shards * self.count)?);
-        let mut cluster = Cluster::of(primaries, slots)?;
-        for replica in shards..cluster.nodes.len() {
-            cluster.replicate(replica, replica % shards)?;
-        }
+        let mut cluster = Cluster::with_replicas(primaries, slots)?;
 
         self.is_linearizable = is_linearizable(&cluster.nodes[0])?;
         self.nodes = cluster.nodes.split_off(shards);

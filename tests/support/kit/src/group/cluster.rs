@@ -33,7 +33,30 @@ impl Cluster {
     ///
     /// # Errors
     /// When a server does not start, or the cluster does not become ready.
-    pub fn of(mut nodes: Vec<Node>, slots: &[RangeInclusive<u16>]) -> Result<Self> {
+    pub fn of(nodes: Vec<Node>, slots: &[RangeInclusive<u16>]) -> Result<Self> {
+        let cluster = Self::introduce(nodes, slots)?;
+        cluster.await_ready()?;
+        Ok(cluster)
+    }
+
+    /// Like [`Self::of`], but the further nodes become replicas, of one primary after the other. A linearizable shard does not
+    /// become ready without them.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn with_replicas(nodes: Vec<Node>, slots: &[RangeInclusive<u16>]) -> Result<Self> {
+        let cluster = Self::introduce(nodes, slots)?;
+        let (primaries, replicas) = cluster.nodes.split_at(slots.len());
+        for (replica, primary) in replicas.iter().zip(primaries.iter().cycle()) {
+            // The replica refuses until its handshake with the primary has ended.
+            let command = format!("CLUSTER REPLICATE {}", primary.id()?);
+            eventually([replica, primary], || replica.run(&command))?;
+        }
+        cluster.await_ready()?;
+        Ok(cluster)
+    }
+
+    fn introduce(mut nodes: Vec<Node>, slots: &[RangeInclusive<u16>]) -> Result<Self> {
         ensure!(slots.len() <= nodes.len(), "a range of slots has no node");
         start_in_cluster_mode(&mut nodes)?;
         for (node, range) in nodes.iter().zip(slots) {
@@ -48,10 +71,7 @@ impl Cluster {
                 .iter()
                 .try_for_each(|other| node.meet(other))?;
         }
-
-        let cluster = Self { nodes };
-        cluster.await_ready()?;
-        Ok(cluster)
+        Ok(Self { nodes })
     }
 
     /// Divides all slots evenly among so many primaries.
