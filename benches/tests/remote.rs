@@ -154,3 +154,39 @@ fn run_fails_if_it_cannot_restore_a_setting() -> Result<()> {
     assert!(errors.contains("still has keys or settings"), "{errors}");
     Ok(())
 }
+
+#[test]
+fn pollers_of_a_remote_server_are_compared_and_no_local_ones() -> Result<()> {
+    let (server, mut client) = start()?;
+    let expected = directives(&mut client)?;
+
+    let line = format!(
+        "pollers poller=poll,select load=busy requests=80 cores=free --json record.json {REMOTE} --flushall"
+    );
+    let mut bench = Bench::start(&server, &line)?;
+    let status = until("the benchmark ends", || Ok(bench.0.try_wait()?))?;
+    assert!(status.success(), "{status}");
+
+    let record = std::fs::read(server.dir().join("record.json"))?;
+    let record: serde_json::Value = serde_json::from_slice(&record)?;
+    let rows = record["sections"][0]["rows"].as_array();
+    let systems: Vec<_> = rows
+        .into_iter()
+        .flatten()
+        .map(|row| &row["system"])
+        .collect();
+    assert_eq!(systems, ["far-poll", "far-select"]);
+    assert!(client.info()?.calls("get")? >= 160);
+    assert!(directives(&mut client)? == expected);
+    Ok(())
+}
+
+#[test]
+fn comparison_that_kills_its_server_leaves_a_remote_one_alone() -> Result<()> {
+    let (server, mut client) = start()?;
+    let line = format!("replication {REMOTE} --flushall");
+    let errors = Bench::start(&server, &line)?.failure(server.dir())?;
+    assert!(errors.contains("cannot measure a remote one"), "{errors}");
+    assert_eq!(client.info()?.calls("flushall")?, 0);
+    Ok(())
+}

@@ -73,6 +73,20 @@ fn local_cluster_gets_each_request_at_its_node_over_tls() {
 }
 
 #[test]
+fn deployment_without_a_meaning_is_refused_with_the_reason() {
+    for (params, reason) in [
+        ("ack=wait replicas=0", "WAIT needs a replica"),
+        ("ack=wait shards=2", "would not reach the shard"),
+        ("ack=log shards=2", "neither quorum-members nor links"),
+        ("delay=1 shards=2", "would bypass the proxies"),
+        ("ack=durable persistence=rdb", "needs an AOF"),
+    ] {
+        let output = requests(&format!("server=dovetail {params}"), &[]);
+        assert!(output.contains(reason), "{params}: {output}");
+    }
+}
+
+#[test]
 fn keys_of_different_slots_make_the_row_invalid() {
     let output = requests("server=dovetail shards=1 workload=mget10", &[]);
     assert!(

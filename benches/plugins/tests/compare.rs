@@ -82,3 +82,46 @@ fn plugin_index_is_drawn_beside_the_graph() {
     let chart = read(&folder, "paper/vectors-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
 }
+
+/// The line of the lab's guide for reads and writes against the offered load, with smaller values.
+fn latency_of_modes() -> String {
+    let guide = include_str!("../../../docs/lab.md");
+    let is_it = |line: &&str| line.contains(" latency ") && line.contains("to-file+link");
+    let line = guide.lines().find(is_it).expect("the guide has the line");
+
+    let is_scaled = |word: &&str| {
+        let names = ["keys=", "clients=", "rate=", "seconds="];
+        names.iter().any(|name| word.starts_with(name))
+    };
+    let words: Vec<_> = line
+        .split_whitespace()
+        .skip_while(|&word| word != "latency")
+        .filter(|word| !is_scaled(word))
+        .collect();
+    words.join(" ")
+        + " keys=10 clients=50 rate=300,600 seconds=0.5 cores=free repl-ack-timeout-ms=60000"
+}
+
+#[test]
+fn reads_and_writes_have_their_own_latencies_for_each_mode_and_rate() {
+    let folder = folder("modes");
+    let record = compare(&folder, &latency_of_modes(), &[]).unwrap();
+    assert!(record.contains("\"remarks\":[]"), "{record}");
+
+    for mode in ["async", "quorum", "to-file+link"] {
+        let rows = record.matches(&format!("\"ack={mode}\"")).count();
+        assert_eq!(rows, 2, "{mode}: {record}");
+    }
+    for part in ["\"histograms\":{\"get\":", "},\"set\":"] {
+        assert_eq!(record.matches(part).count(), 6, "{part}: {record}");
+    }
+}
+
+#[test]
+fn counters_of_a_backend_are_columns() {
+    let params = "requests server=dovetail workload=set keys=10 clients=2 requests=20 \
+        persistence=group-commit-always,aof-always";
+    let record = compare(&folder("counters"), params, &[]).unwrap();
+    let columns = record.matches("\"label\":\"persistence batches/op\"");
+    assert_eq!(columns.count(), 1, "{record}");
+}

@@ -12,7 +12,7 @@ pub(crate) const THROUGHPUT: Metric =
     Metric::higher_is_better("throughput", Unit::KiloOpsPerSecond);
 pub(crate) const P99: Metric = Metric::lower_is_better("p99 latency", Unit::Micros).logarithmic();
 const ACHIEVED: Metric = Metric::detail("achieved", Unit::KiloOpsPerSecond);
-pub(super) const SYSCALLS_PER_REQUEST: Metric = Metric::detail("syscalls/op", Unit::Number);
+pub(crate) const SYSCALLS_PER_REQUEST: Metric = Metric::detail("syscalls/op", Unit::Number);
 pub(super) const ERRORS: Metric = Metric::total("errors", Unit::Number);
 
 const OFFERED: Metric = Metric::detail("offered", Unit::KiloOpsPerSecond);

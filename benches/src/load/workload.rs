@@ -300,7 +300,7 @@ impl Workload {
     }
 
     /// Whether each request is one command, and its reply comes on the same connection.
-    pub(super) fn is_plain_mix(&self) -> bool {
+    pub(crate) fn is_plain_mix(&self) -> bool {
         matches!(self.traffic, Traffic::Mix) && !self.has_subscribers
     }
 

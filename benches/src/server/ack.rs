@@ -34,6 +34,10 @@ const LEASE_OPTION: [&str; 2] = ["--quorum-lease-ms", "500"];
 /// The options for `ack=durable`, besides the list of the members.
 const DURABLE_OPTIONS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
+/// No directive selects `ack=wait`.
+const MUST_WAIT: &str =
+    "# The application must send WAIT 1 1000 after each write, and treat the reply 0 as a failure.";
+
 /// How changes reach the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -122,8 +126,7 @@ pub(super) fn route(system: &System) -> Route {
     }
 }
 
-/// The lines of a configuration file that select this value of `ack`. With `wait`, the application sends WAIT besides.
-/// Outside links have none, because they are never advised.
+/// The lines of a configuration file that select this value of `ack`. Outside links have none, because they are never advised.
 pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
     let copies = replicas + 1;
     if ack == DURABLE {
@@ -153,6 +156,9 @@ pub(crate) fn directives(ack: &str, replicas: usize) -> Vec<String> {
             "HOST1 6379",
         ),
     };
+    if ack == WAIT {
+        lines.insert(0, MUST_WAIT.to_owned());
+    }
     lines.push(format!("# Only on the replicas: replicaof {primary}"));
     lines
 }

@@ -203,14 +203,23 @@ impl System {
         }
     }
 
-    /// A node for the system, on which no server runs yet.
-    pub(crate) fn node(&self, directory: TempDir, core: Option<usize>) -> Result<Node> {
+    /// Fails unless the system is one local process, which a benchmark can kill, and whose files it can read.
+    pub(crate) fn ensure_killable(&self) -> Result<()> {
         ensure!(
             self.remote.is_none(),
             "this benchmark must start the server itself, so it cannot measure a remote one"
         );
+        ensure!(
+            self.shards == 0,
+            "this benchmark controls the process of one server, so it cannot measure a cluster"
+        );
+        Ok(())
+    }
+
+    /// A node for the system, on which no server runs yet.
+    pub(crate) fn node(&self, directory: TempDir, core: Option<usize>) -> Result<Node> {
+        self.ensure_killable()?;
         ensure!(!self.is_tls, "this benchmark cannot measure tls=yes");
-        ensure!(self.shards == 0, "this benchmark cannot measure a cluster");
 
         let command = self.command_line();
         Node::new_in(&launch(&command[0], core).args(&command[1..]), directory)

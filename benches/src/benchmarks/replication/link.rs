@@ -31,8 +31,7 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> 
     let scenario = trial.scenario;
     let (clients, rate) = (scenario.get(CLIENTS), scenario.get(RATE));
     let length = scenario.get(SECONDS) / 2;
-    let writers_at =
-        |rate| Writers::connect(primary.server()?.addr, clients, Acknowledged::ByReply, rate);
+    let writers_at = |rate| Writers::connect(primary, clients, Acknowledged::ByReply, rate);
     let mut probe = primary.client()?;
 
     let mut writers = writers_at(rate)?;
@@ -50,8 +49,7 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> 
         if let Some(refusal) = &written.first_refusal {
             bail!("{} writes were refused: {refusal}", written.refused);
         }
-        let per_second = written.recorder.per_second();
-        row.put(THROUGHPUT, per_second);
+        row.put(THROUGHPUT, written.recorder.per_second());
     }
     time_until_acknowledged(&mut probe).map(drop)
 }

@@ -1,6 +1,7 @@
 //! Compares the modes of replication: write latency, replica lag, and acknowledged writes lost with the primary.
 //!
-//! Only numbered writes show what was lost. So a recording gives the latencies and the CPU time, and numbered SETs follow it.
+//! Only numbered writes show what was lost. So a load that the user describes gives the latencies and the CPU time, and
+//! numbered SETs follow it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,18 +15,20 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::link;
-use crate::benchmarks::common::{CLIENTS, CORES, SECONDS};
-use crate::experiment::metrics::put_recorder;
-use crate::experiment::parameters::{PRESET_WORKLOAD as WORKLOAD, SAMPLE};
-use crate::experiment::{self, Experiment, replay};
-use crate::load::recorded::Recording;
-use crate::load::{Acknowledged, Client, Worker, Writers, Written, wait_until, writer_key};
-use crate::measure::Latencies;
-use crate::parameters::{Only, Parameter, parameters};
+use crate::experiment::metrics::{SYSCALLS_PER_REQUEST, put_recorder};
+use crate::experiment::parameters::{
+    ARRIVALS, BYTES_OR_RANGE, CLIENTS, CORES, DISTRIBUTION, IDLE, KEYS, PIPELINE, PRELOAD,
+    PRESET_WORKLOAD, REQUESTS, RTT, SAMPLE, SECONDS, SHARED, SYSCALLS, WORKLOAD,
+};
+use crate::experiment::{self, Experiment, Measurement, replay};
+use crate::load::{Acknowledged, Client, Load, Worker, Writers, Written, wait_until, writer_key};
+use crate::measure::{Latencies, Recorder};
+use crate::parameters::{Only, Parameter, Parameters, Scenario, parameters, values_of};
+use crate::record::row::SATURATED_ROUNDS;
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Outline, Round, Trial};
 use crate::server::initial_keys::SetupTimes;
-use crate::server::{ACK, BROKER, DELAY, Deployment, REPLICAS, ack};
+use crate::server::{ACK, BROKER, DELAY, Deployment, NULL, REPLICAS, ack};
 
 pub(crate) const NAME: &str = "replication";
 
@@ -40,16 +43,17 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         if a server can follow it. With LINK+MODE, a write is acknowledged when the link has it.",
     params: parameters![
         ACK.with_default("all"),
-        WORKLOAD,
+        PRESET_WORKLOAD,
         BROKER,
         RATE,
         DELAY.with_default("1"),
         REPLICAS.with_default("2").within(1.0, 100.0),
         CLIENTS,
-        SECONDS.only_without(WORKLOAD).with_default("0.6"),
-        SAMPLE.only_beside(WORKLOAD),
+        SECONDS.with_default("0.6"),
+        SAMPLE,
         CORES,
     ],
+    shared: &[SHARED],
     rounds: 8,
     measure: round,
     servers: "server=dovetail",
@@ -58,6 +62,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         ack::COPIES,
         ("repl-diskless-sync-delay", Only::Never),
     ],
+    need,
     screen: Some(|section| {
         Some(replay::warn_about_redis(
             section,
@@ -69,11 +74,11 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 };
 
 pub(super) const RATE: Parameter<u32> =
-    Parameter::new("rate", "2k", "SETs per second; 0 is a closed loop").within(0.0, 1e8);
+    Parameter::new("rate", "2k", "requests per second; 0 is a closed loop").within(0.0, 1e8);
 
 pub(crate) const LATENCY: Metric = Metric::lower_is_better("p50 write latency", Unit::Millis);
 pub(crate) const READ_LATENCY: Metric = Metric::lower_is_better("p50 read latency", Unit::Millis);
-/// Only a recording has a mix of reads and writes.
+/// Only a load that the user describes has a mix of reads and writes.
 pub(crate) const MEAN_LATENCY: Metric =
     Metric::lower_is_better("mean latency of all requests", Unit::Millis);
 pub(crate) const LAG: Metric = Metric::lower_is_better("p50 replica lag", Unit::Millis);
@@ -95,105 +100,172 @@ const WARM_UP: Duration = Duration::from_millis(30);
 /// The pause after a probe is random, so that neither the probes nor the failure keep step with the batches of a log.
 pub(super) const PROBE_PAUSE_MAX: Duration = Duration::from_millis(10);
 
+/// The parameters that the numbered writes cannot follow.
+const OF_OTHER_LOADS: &[Parameter] = parameters![
+    WORKLOAD,
+    BYTES_OR_RANGE,
+    PIPELINE,
+    KEYS,
+    DISTRIBUTION,
+    PRELOAD,
+    ARRIVALS,
+    REQUESTS,
+    IDLE,
+    RTT,
+    SYSCALLS,
+];
+/// What such a load is unless the user says more. Each round fills new servers, so it has few keys.
+const LOAD_DEFAULTS: [(&str, &str); 2] = [(WORKLOAD.name, "set"), (KEYS.name, "1k")];
+
+/// Whether the user has described a load, which runs before the numbered writes.
+pub(super) fn has_other_load(scenario: &Scenario) -> bool {
+    OF_OTHER_LOADS.iter().any(|&param| scenario.has(param))
+}
+
+fn need(params: &Parameters, param: &str, value: &str) -> Option<String> {
+    if param == NULL.name {
+        return Some(
+            "another benchmark, because a null responder has no writes to lose".to_owned(),
+        );
+    }
+    // The numbered writes use these two, whatever the workload is.
+    let is_always_used = [RATE.name, CLIENTS.name].contains(&param);
+    experiment::parameters::need(params, param, value).filter(|_| !is_always_used)
+}
+
 fn round(round: &mut Round) -> Result<()> {
     let workload = replay::workload(round)?;
-    let recording = workload.recording();
-    ack::split_systems(round)?;
-    if recording.is_some() {
+    if !values_of(&round.params, WORKLOAD.name).is_empty() {
         replay::ensure_writes(&workload, NAME)?;
+    }
+
+    ack::split_systems(round)?;
+    if !workload.is_plain_mix() {
         round.systems.retain(|system| !ack::waits(system));
         ensure!(
             !round.systems.is_empty(),
-            "ack=wait cannot add WAIT to a recording"
+            "ack=wait can add WAIT only to a plain mix of commands"
         );
     }
-    round.measure_each(|trial, row| measure(trial, recording, row))
+    round.measure_each(measure)
 }
 
-/// What the clients have waited, and the CPU time that the primary has spent on each request, in seconds.
-struct Costs {
-    writes: Latencies,
-    reads: Latencies,
-    cpu: f64,
+fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    trial.system.ensure_killable()?;
+    let mut experiment = Experiment::start(trial, load(trial)?)?;
+    if experiment.deployment.replicas()?.have_outside_link() {
+        link::measure(trial, &experiment.deployment, row)?;
+    }
+
+    if has_other_load(trial.scenario) {
+        measure_other_load(trial, &mut experiment, row)
+    } else {
+        measure_numbered_writes(trial, &mut experiment, row)
+    }
 }
 
-fn measure(trial: Trial<'_>, recording: Option<&Arc<Recording>>, row: &mut Row) -> Result<()> {
-    let scenario = trial.scenario;
-    let mut load = experiment::load(trial)?;
-    if recording.is_none() {
+fn load(trial: Trial<'_>) -> Result<Load> {
+    let mut scenario = trial.scenario.clone();
+    // Of two values for a parameter, the first counts.
+    scenario
+        .0
+        .extend(LOAD_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut load = experiment::load(Trial {
+        scenario: &scenario,
+        ..trial
+    })?;
+
+    if !has_other_load(trial.scenario) {
         load.workload.preloads.clear();
     }
-    let mut experiment = Experiment::start(trial, load)?;
-    let deployment = &experiment.deployment;
-    deployment.server()?;
-    deployment.describe(row);
-    if deployment.replicas()?.have_outside_link() {
-        link::measure(trial, deployment, row)?;
-    }
+    Ok(load)
+}
 
-    let length = scenario.get(SECONDS);
-    let costs = match recording {
-        Some(_) => {
-            let costs = run_recording(&experiment, row)?;
-            write_until_failure(trial, &mut experiment.deployment, length / 3, row)?;
-            costs
-        }
-        None => write_until_failure(trial, &mut experiment.deployment, length, row)?,
-    };
+fn measure_numbered_writes(
+    trial: Trial<'_>,
+    experiment: &mut Experiment,
+    row: &mut Row,
+) -> Result<()> {
+    let (written, probed) = write_until_failure(trial, experiment, trial.get(SECONDS), row)?;
+    let writes = &written.recorder;
+    let requests = (written.sent + probed.recorder.requests) as f64;
 
-    row.put(LATENCY, median_ms(&costs.writes));
-    row.put(READ_LATENCY, median_ms(&costs.reads));
-    // As in `latency`, a percentile needs ten samples beyond it.
-    if costs.writes.count() >= 1000 {
-        row.put(P99_WRITE, costs.writes.micros_at(99.0) / 1e3);
-    }
-    row.put(CPU, 1e6 * costs.cpu);
+    put_latencies(row, &writes.latencies(), &Probe::reads(&probed.recorder));
+    row.put(CPU, 1e6 * probed.usage.cpu / requests);
+    put_recorder(row, writes);
+    put_recorder(row, &probed.recorder);
+    probed.counters.put_backends(row, requests);
+    experiment.deployment.describe(row);
     Ok(())
+}
+
+fn measure_other_load(trial: Trial<'_>, experiment: &mut Experiment, row: &mut Row) -> Result<()> {
+    let mut clients = experiment.connect()?;
+    clients.warm_up(WARM_UP)?;
+    let measurement = experiment.observe(|| clients.run())?;
+    experiment.put(&clients, &measurement, row)?;
+    if let Some((run, calls)) = experiment.count_syscalls(trial, &mut clients, &[])? {
+        row.put(SYSCALLS_PER_REQUEST, calls / run.requests as f64);
+    }
+    drop(clients);
+
+    let (written, probed) = write_until_failure(trial, experiment, trial.get(SECONDS) / 3, row)?;
+    let (run, workload) = (&measurement.recorder, &experiment.load.workload);
+    let mut reads = workload.reads(run);
+    if reads.count() == 0 && workload.recording().is_none() {
+        reads = Probe::reads(&probed.recorder);
+    }
+
+    put_latencies(row, &workload.writes(run), &reads);
+    row.put(MEAN_LATENCY, run.latencies().mean_micros() / 1e3);
+    row.put(CPU, measurement.cpu_us());
+    // The loss depends on the rate of the numbered writes. The round counts only once.
+    if written.recorder.is_overloaded() && !run.is_overloaded() {
+        row.put(SATURATED_ROUNDS, 1.0);
+    }
+    Ok(())
+}
+
+fn put_latencies(row: &mut Row, writes: &Latencies, reads: &Latencies) {
+    row.put(LATENCY, median_ms(writes));
+    row.put(READ_LATENCY, median_ms(reads));
+    // As in `latency`, a percentile needs ten samples beyond it.
+    if writes.count() >= 1000 {
+        row.put(P99_WRITE, writes.micros_at(99.0) / 1e3);
+    }
 }
 
 pub(super) fn median_ms(latencies: &Latencies) -> Option<f64> {
     (latencies.count() > 0).then(|| latencies.micros_at(50.0) / 1e3)
 }
 
-fn run_recording(experiment: &Experiment, row: &mut Row) -> Result<Costs> {
-    let mut clients = experiment.connect()?;
-    let measurement = experiment.observe(|| clients.run())?;
-    experiment.put(&clients, &measurement, row)?;
-    let (run, workload) = (&measurement.recorder, &experiment.load.workload);
-    row.put(MEAN_LATENCY, run.latencies().mean_micros() / 1e3);
-    Ok(Costs {
-        cpu: measurement.cpu_us() / 1e6,
-        writes: workload.writes(run),
-        reads: workload.reads(run),
-    })
-}
-
-/// Sends numbered writes, fails the primary after `length`, and adds the lag and the loss to the row.
+/// Sends numbered writes, fails the primary after `length`, and adds the lag and the loss to the row. Returns the writes,
+/// and the run of the [`Probe`] beside them.
 fn write_until_failure(
     trial: Trial<'_>,
-    deployment: &mut Deployment,
+    experiment: &mut Experiment,
     length: Duration,
     row: &mut Row,
-) -> Result<Costs> {
-    let mut probe = Probe::connect(deployment)?;
-    // A primary may begin to send changes only some time after the full resync.
-    for _ in 0..probe.replicas.len() {
-        probe.lag()?;
-    }
+) -> Result<(Written, Measurement)> {
+    let mut probe = Probe::connect(&experiment.deployment)?;
     let acknowledged = if ack::waits(trial.system) {
         Acknowledged::ByWait
     } else {
         Acknowledged::ByReply
     };
-    let clients = trial.get(CLIENTS);
     let rate = trial.get(RATE);
-    let mut writers = Writers::connect(deployment.server()?.addr, clients, acknowledged, rate)?;
+    let mut writers = Writers::connect(
+        &experiment.deployment,
+        trial.get(CLIENTS),
+        acknowledged,
+        rate,
+    )?;
     let begin = Instant::now();
     writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
 
     let answered = Arc::clone(&writers.answered);
     let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
-    let probed = deployment.usage_during(|| probe.run(length, trial.seed));
+    let probed = experiment.observe(|| probe.run(length, trial.seed));
 
     // Reading the CPU time has kept the writers from their core. A failure right now would find too few writes in flight.
     let before = answered.load(Ordering::SeqCst);
@@ -203,24 +275,24 @@ fn write_until_failure(
 
     // Replies that come after this do not count, so no write counts as lost that was acknowledged after the failure.
     writing.ask_to_stop();
-    deployment.fail_primary()?;
+    experiment.deployment.fail_primary()?;
     let written = writing.finish()?;
-    let (Probed { lags, reads }, usage) = probed?;
+    let probed = probed?;
     ensure!(!has_ended_early, "the server closed a connection");
     if let Some(refusal) = &written.first_refusal {
         bail!("{} writes were refused: {refusal}", written.refused);
     }
     ensure!(written.recorder.requests > 0, "no write was acknowledged");
 
-    if let Some(promoted) = deployment.replicas()?.promote()? {
+    if let Some(promoted) = experiment.deployment.replicas()?.promote()? {
         let lost = lost_writes(&written, &mut Client::connect(promoted)?)?;
+        let lags = Probe::lags(&probed.recorder);
         row.put(LOST, lost);
         row.put(LAG, median_ms(&lags));
         row.put(MAX_LAG, lags.percentiles().max / 1e3);
         row.put(KILLS, 1.0);
         row.put(KILLS_WITH_LOSS, f64::from(lost > 0.0));
     }
-
     match rate {
         0 => row.put(THROUGHPUT, written.recorder.per_second()),
         _ => row.put(
@@ -228,12 +300,7 @@ fn write_until_failure(
             written.sent as f64 / written.recorder.seconds(),
         ),
     }
-    put_recorder(row, &written.recorder);
-    Ok(Costs {
-        cpu: usage.cpu / (written.sent + lags.count() + reads.count()) as f64,
-        writes: written.recorder.latencies(),
-        reads,
-    })
+    Ok((written, probed))
 }
 
 /// Every writer overwrites its own key with increasing numbers, so its loss is the last acknowledged number minus the
@@ -259,6 +326,18 @@ struct Probe {
 }
 
 impl Probe {
+    /// The names of its two histograms.
+    const READ: &str = "get";
+    const LAG: &str = "replica lag";
+
+    fn reads(run: &Recorder) -> Latencies {
+        run.latencies_of(|name| name == Self::READ)
+    }
+
+    fn lags(run: &Recorder) -> Latencies {
+        run.latencies_of(|name| name == Self::LAG)
+    }
+
     fn connect(deployment: &Deployment) -> Result<Self> {
         let replicas = deployment.replicas()?.nodes.iter().map(|replica| {
             let mut client = Client::connect(replica)?;
@@ -266,11 +345,17 @@ impl Probe {
             client.ask(&["READONLY"])?;
             Ok(client)
         });
-        Ok(Self {
+        let mut probe = Self {
             primary: deployment.client()?,
             replicas: replicas.collect::<Result<_>>()?,
             count: 0,
-        })
+        };
+
+        // A primary may begin to send changes only some time after the full resync.
+        for _ in 0..probe.replicas.len() {
+            probe.lag()?;
+        }
+        Ok(probe)
     }
 
     /// The lag of one write. The replicas take turns.
@@ -301,28 +386,24 @@ impl Probe {
     }
 
     /// Measures a read on the primary and the lag, again and again.
-    fn run(&mut self, length: Duration, seed: u64) -> Result<Probed> {
+    fn run(&mut self, length: Duration, seed: u64) -> Result<Recorder> {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut probed = Probed::default();
+        let mut probed = Recorder::of([Self::READ, Self::LAG]);
         let begin = Instant::now();
-        while probed.reads.count() == 0 || begin.elapsed() < length {
+        while probed.requests == 0 || begin.elapsed() < length {
             let sent = Instant::now();
             self.primary.call(&["GET", &writer_key(0)])?;
-            probed.reads.record(sent.elapsed(), 1);
+            probed.record(0, sent.elapsed(), 1);
+            probed.requests += 1;
 
             if !self.replicas.is_empty() {
-                probed.lags.record(self.lag()?, 1);
+                probed.record(1, self.lag()?, 1);
+                probed.requests += 1;
             }
             thread::sleep(rng.random_range(Duration::ZERO..PROBE_PAUSE_MAX));
         }
         Ok(probed)
     }
-}
-
-#[derive(Default)]
-struct Probed {
-    lags: Latencies,
-    reads: Latencies,
 }
 
 /// The constants are for starting the servers and failing over.

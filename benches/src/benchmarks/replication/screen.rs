@@ -4,9 +4,8 @@
 
 use crate::benchmarks::replication::link::LINK_ACK;
 use crate::benchmarks::replication::modes::{
-    LAG, LATENCY, LOST, MEAN_LATENCY, RATE, READ_LATENCY, THROUGHPUT,
+    LAG, LATENCY, LOST, MEAN_LATENCY, RATE, READ_LATENCY, THROUGHPUT, has_other_load,
 };
-use crate::experiment::parameters::WORKLOAD;
 use crate::experiment::replay;
 use crate::load::recorded::MEMBERS;
 use crate::parameters::Scenario;
@@ -24,15 +23,16 @@ use crate::server::{BROKER, DELAY, Kind, REPLICAS, ack};
 const WRITE: (&str, Metric) = ("write (ms)", LATENCY);
 const READ: (&str, Metric) = ("read (ms)", READ_LATENCY);
 const BUILT_IN_COLUMNS: [(&str, Metric); 3] = [WRITE, READ, ("replica lag (ms)", LAG)];
-/// The lag comes from the benchmark's own writes, so a recording has none.
-const RECORDED_COLUMNS: [(&str, Metric); 3] = [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
+/// The lag comes from the benchmark's own writes, so another load has none.
+const OTHER_LOAD_COLUMNS: [(&str, Metric); 3] =
+    [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 /// Only outside links have these.
 const LINK_COLUMNS: [(&str, Metric); 2] = [("link ack (ms)", LINK_ACK), ("writes/s", THROUGHPUT)];
 
 const ONLY_LINKS: &str = "No verdict: links are for experiments, and promise nothing about reads, restarts or failovers.";
 const ABOUT_LINKS: &str = "A link alone does not delay replies. With LINK+MODE, the reply to a write waits until the link \
     has acknowledged it. The link ack is the median time until then, and writes/s is the throughput without a limit on the \
-    rate. Both come from SETs, also with a recording. Lost writes are measured only if a server can follow the link.";
+    rate. Both come from SETs, also with another load. Lost writes are measured only if a server can follow the link.";
 const WITHOUT_DURABLE: &str = "These setups have no AOF, so a power failure of all servers loses acknowledged writes. \
     The mode durable prevents that, but this run has not measured it, or its disk was too slow.";
 const ABOUT_HOSTS: &str = "A block replaces your present lines for replication, including replicaof and quorum-members. HOST1 and the \
@@ -77,18 +77,20 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     explanation.push(baseline.rule(&rows, "of the latency"));
     explanation.extend((!advice.choices.is_empty()).then(|| ABOUT_HOSTS.to_owned()));
 
-    let mut columns = match scenario.find(WORKLOAD) {
-        Some(_) => RECORDED_COLUMNS.to_vec(),
-        None => BUILT_IN_COLUMNS.to_vec(),
+    let mut columns = if has_other_load(scenario) {
+        OTHER_LOAD_COLUMNS.to_vec()
+    } else {
+        BUILT_IN_COLUMNS.to_vec()
     };
     columns.extend(LINK_COLUMNS);
     columns.retain(|&(_, metric)| rows.iter().any(|row| row.series(metric).is_some()));
-    let chart = match scenario.find(WORKLOAD) {
-        Some(_) => vec![("Time of an average request (ms)", MEAN_LATENCY)],
-        None => vec![
+    let chart = if has_other_load(scenario) {
+        vec![("Time of an average request (ms)", MEAN_LATENCY)]
+    } else {
+        vec![
             ("Time of a write (ms)", LATENCY),
             ("Time of a read (ms)", READ_LATENCY),
-        ],
+        ]
     };
     Some(Screen {
         caption: caption(section, scenario, &rows),
@@ -142,7 +144,7 @@ fn mean_loss(row: &Row) -> Option<f64> {
     Some(losses.iter().sum::<f64>() / losses.len() as f64)
 }
 
-/// The figure in which `row` is notably faster than `other`. For a recording, the mix of its reads and writes must gain too.
+/// The figure in which `row` is notably faster than `other`. For another load, the mix of its reads and writes must gain too.
 fn gain(row: &Row, other: &Row) -> Option<Metric> {
     // A single stall can spoil the mean of a round, so the medians may supply the certainty.
     let metrics: &[_] = match cost_ratio(row, other, MEAN_LATENCY) {
@@ -210,7 +212,7 @@ fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
         .any(|row| row.flaw().is_some() && !is_durable(row) && !has_outside_link(row))
     {
         return Advice::without_verdict(
-            "No verdict: some results are invalid, for the reasons below.",
+            "No verdict: some results are invalid or overloaded, for the reasons below.",
         );
     }
     let durable = best(
@@ -312,6 +314,9 @@ fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
     ];
     let load = match replay::caption(section) {
         Some(replayed) => replayed.to_owned(),
+        None if has_other_load(scenario) => {
+            format!("Clients sent {rate} requests of your load per second.")
+        }
         None => format!("Clients sent {rate} writes per second."),
     };
     if rows.iter().all(has_outside_link) {
@@ -323,13 +328,13 @@ fn caption(section: &Section, scenario: &Scenario, rows: &[Row]) -> String {
     )
 }
 
-/// What a failure takes. For a recording it is a time, because the benchmark has found it with writes at another rate.
+/// What a failure takes. For another load it is a time, because the benchmark has found it with writes at another rate.
 fn loss(row: &Row) -> String {
     let milliseconds = |writes| 1e3 * writes / f64::from(row.scenario.get(RATE));
     match mean_loss(row) {
         None => "not measured".to_owned(),
         Some(0.0) => "nothing".to_owned(),
-        Some(writes) if row.scenario.has(WORKLOAD) => {
+        Some(writes) if has_other_load(&row.scenario) => {
             format!("the last {} ms", milliseconds(writes).ceil())
         }
         Some(..1.5) => "about 1 write".to_owned(),
@@ -358,7 +363,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
     let mut columns =
         "The times of a write and of a read are medians, from sending it to its reply.".to_owned();
     let has_lag = rows.iter().any(|row| row.series(LAG).is_some());
-    if has_lag && !rows[0].scenario.has(WORKLOAD) {
+    if has_lag && !has_other_load(&rows[0].scenario) {
         columns += " The lag is the time until a replica has a write.";
     }
     let mut remark = |applies: &dyn Fn(&Row) -> bool, text: &str| {
@@ -397,7 +402,7 @@ fn explanation(rows: &[Row]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::row::row;
+    use crate::record::row::{SATURATED_ROUNDS, row};
     use crate::report::screen::testing::{disturbed, recorded, text_in, text_of};
 
     /// A mode, with its write latency, read latency, lag and loss.
@@ -481,6 +486,22 @@ mod tests {
 
         rows[0].invalidate("the offered load was not sustained");
         assert!(text_of(screen, &rows).contains("use quorum"));
+    }
+
+    #[test]
+    fn the_block_for_wait_says_what_the_application_must_do() {
+        let text = text_of(screen, &rows(&[(WAIT, [1.5, 0.1, 1.0, 0.0]), QUORUM]));
+        assert!(
+            text.contains("# wait # The application must send WAIT 1"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn an_overloaded_mode_prevents_the_verdict() {
+        let mut rows = rows(&[ASYNC, QUORUM]);
+        rows[1].put(SATURATED_ROUNDS, 4.0);
+        assert!(text_of(screen, &rows).starts_with("No verdict"));
     }
 
     #[test]
