@@ -92,7 +92,9 @@ fn each_persistence_and_size_has_a_distribution_of_write_latency() {
 
     assert_eq!(run.rows.len(), 4, "{:?}", run.remarks);
     assert!(run.rows.iter().all(|row| commands(row) == ["set"]));
-    assert!(!exported(&folder, ".hlog").is_empty());
+    // On a busy machine the generator is late, which makes a row invalid.
+    let valid = run.rows.iter().filter(|row| row["invalid"].is_null());
+    assert_eq!(exported(&folder, ".hlog").len(), valid.count());
 }
 
 #[test]

@@ -264,7 +264,7 @@ fn obeys(scenario: &Scenario, param: &str) -> bool {
     let is_kept = fit(scenario).given(param) == scenario.given(param);
     let text = scenario.get(WORKLOAD);
     let wants_null = param == NULL.name && scenario.get(NULL);
-    if !is_kept || workload::is_recording(text) || ycsb::named(text).is_some() {
+    if workload::is_recording(text) || ycsb::named(text).is_some() {
         return is_kept && !wants_null;
     }
     // The measurement reports an invalid workload.
@@ -274,7 +274,9 @@ fn obeys(scenario: &Scenario, param: &str) -> bool {
 
     let mut preloads = workload.preloads.iter();
     let draws_keys = workload.mix.iter().any(|share| share.request.has_key());
-    if param == BYTES_OR_RANGE.name {
+    if !is_kept {
+        false
+    } else if param == BYTES_OR_RANGE.name {
         workload.mix != larger.mix || preloads.any(|preload| preload.0.contains("__data__"))
     } else if param == KEYS.name {
         draws_keys || preloads.any(|preload| preload.1 == Times::Keys)
