@@ -55,7 +55,8 @@ pub(super) fn charts(rows: &[Row]) -> Vec<Chart> {
 /// Latencies in microseconds, against 1 / (1 - quantile): 100 stands for the 99th percentile.
 fn points(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
     let last = histogram.len() as f64 / REQUESTS_BEYOND;
-    (0..)
+    // The minimum would stretch the axis downwards.
+    (1..)
         .map(|step| 10_f64.powf(f64::from(step) / POINTS_PER_DECADE))
         .take_while(|&one_in| one_in <= last)
         .map(|one_in| {
@@ -182,14 +183,14 @@ mod tests {
 
         let points = &set.series[0].points;
         for ((one_in, micros), expected) in
-            [(points[20], (10.0, 4500.0)), (points[60], (1000.0, 4995.0))]
+            [(points[19], (10.0, 4500.0)), (points[59], (1000.0, 4995.0))]
         {
             assert!(
                 (one_in - expected.0).abs() < 1e-6 && (micros - expected.1).abs() < 5.0,
                 "{micros}"
             );
         }
-        assert_eq!(points.len(), 61);
+        assert_eq!(points.len(), 60);
         assert!(set.svg().contains(">99.9<"));
     }
 
