@@ -49,13 +49,7 @@ pub fn enter(name: &str) -> Result<Place> {
     }
     let mut again = Command::new("unshare");
     own_network(&mut again);
-    again.arg(env::current_exe()?);
-    again.args(["--include-ignored", "--exact", name]);
-    let said = run(again.env(OWN_NETWORK_VAR, "1"), b"").context("in a network of its own")?;
-    ensure!(
-        said.contains("1 passed"),
-        "the test {name} did not run:\n{said}"
-    );
+    run_again(again, name)?;
     Ok(Place::Done)
 }
 
@@ -71,15 +65,26 @@ pub fn enter_without_timeout() -> Result<bool> {
     let test = thread::current();
     let name = test.name().context("the thread of a test has its name")?;
     let mut again = Command::new("unshare");
-    again.arg("--net").arg(env::current_exe()?);
-    again.args(["--include-ignored", "--exact", name]);
-    again.env(OWN_NETWORK_VAR, "1").stderr(Stdio::inherit());
-    let said = String::from_utf8_lossy(&again.output()?.stdout).into_owned();
+    again.arg("--net");
+    run_again(again, name)?;
+    Ok(false)
+}
+
+/// Runs a test under `unshare`. Its own waits have deadlines. One for the whole test would fail on a slow machine, and leave
+/// its servers running.
+fn run_again(mut unshare: Command, name: &str) -> Result<()> {
+    let output = unshare
+        .arg(env::current_exe()?)
+        .args(["--include-ignored", "--exact", name])
+        .env(OWN_NETWORK_VAR, "1")
+        .stderr(Stdio::inherit())
+        .output()?;
+    let said = String::from_utf8_lossy(&output.stdout);
     ensure!(
-        said.contains("1 passed"),
+        output.status.success() && said.contains("1 passed"),
         "in a network of its own:\n{said}"
     );
-    Ok(false)
+    Ok(())
 }
 
 /// Drops all packets to [`CUT_IP`], or delivers them again.
