@@ -1,10 +1,8 @@
-//! Servers restore each other's libraries, and answer alike to the commands of functions.
+//! Servers restore each other's libraries of functions.
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{command, library};
-use dovetail_tests::generate::{Family, Plan};
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
-use dovetail_tests::server_pair::ServerPair;
 use dovetail_tests::setup::{self, Setup, ShortError};
 use dovetail_tests::{Client, Launch, Value, one_poller};
 
@@ -59,20 +57,5 @@ fn with_peers_libraries_can_be_exchanged_with_newer_servers() -> Result<(), Shor
             check_payload(&theirs, &ours).with_context(|| format!("from {newer:?}"))?;
         }
         Ok(())
-    })
-}
-
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_functions_answer_as_redis_8_10_does() -> Result<(), ShortError> {
-    setup::run("epoll", |setup| {
-        let mut servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
-        servers.run_plan(&Plan {
-            seed: 9,
-            families: vec![Family::Functions],
-            commands: 6_000,
-            senders: 3,
-            listeners: 0,
-        })
     })
 }

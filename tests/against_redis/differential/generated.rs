@@ -78,19 +78,6 @@ fn with_peers_conditions_answer_as_valkey_does() -> Result<(), ShortError> {
     })
 }
 
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_producers_are_answered_as_redis_8_10_does() -> Result<(), ShortError> {
-    setup::run("epoll", |setup| {
-        let mut servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
-        // XINFO STREAM has only the fields of the version that the server claims.
-        let mut client = servers.subject().client()?;
-        client.expect("CONFIG SET redis-version 8.10.0", "+OK\r\n")?;
-        drop(client);
-        run_plan_on(servers, setup, &[Family::Producers], 2)
-    })
-}
-
 fn newer_commands_and_their_events_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
     let options = [("notify-keyspace-events", "KEAnSTIV")];
     for family in [Family::Newer, Family::Producers, Family::Arrays] {

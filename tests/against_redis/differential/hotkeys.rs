@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::generate::words;
-use dovetail_tests::oracle::NewerServer;
 use dovetail_tests::server_pair::ServerPair;
-use dovetail_tests::setup::{self, ShortError};
 use dovetail_tests::value::Value;
+use dovetail_tests::{Setup, one_poller};
 
 /// Requests with the same reply from both servers.
 const REQUESTS: &str = "\
@@ -115,21 +114,19 @@ fn without_times(reply: Value) -> Value {
     }
 }
 
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_sessions_count_the_same_bytes_as_redis_8_10() -> Result<(), ShortError> {
-    setup::run("epoll", |setup| {
-        let servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
-        let mut pair = servers.pair()?;
-        for protocol in ["HELLO 2", "HELLO 3"] {
-            pair.both(&words(protocol))?;
-            for request in REQUESTS.lines().map(str::trim) {
-                let (ours, theirs) = pair.both(&words(request))?;
-                let ours = without_times(ours);
-                let theirs = without_times(theirs);
-                ensure!(ours == theirs, "{request}\n got {ours}\nwant {theirs}");
-            }
+one_poller!(sessions_count_the_same_bytes_as_the_oracle);
+
+fn sessions_count_the_same_bytes_as_the_oracle(setup: &Setup) -> Result<()> {
+    let servers = ServerPair::start(setup, &[])?;
+    let mut pair = servers.pair()?;
+    for protocol in ["HELLO 2", "HELLO 3"] {
+        pair.both(&words(protocol))?;
+        for request in REQUESTS.lines().map(str::trim) {
+            let (ours, theirs) = pair.both(&words(request))?;
+            let ours = without_times(ours);
+            let theirs = without_times(theirs);
+            ensure!(ours == theirs, "{request}\n got {ours}\nwant {theirs}");
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }

@@ -34,9 +34,3 @@ fn transcripts_have_the_replies_of_the_server(setup: &Setup) -> Result<()> {
 fn with_peers_redis_8_8_gives_the_same_replies() -> Result<()> {
     transcript::run_on_peer(NewerServer::Redis88, TRANSCRIPTS)
 }
-
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_redis_8_10_gives_the_same_replies() -> Result<()> {
-    transcript::run_on_peer(NewerServer::Redis810, TRANSCRIPTS)
-}

@@ -144,9 +144,9 @@ fn redis_and_dovetail_load_each_others_logs_with_a_snapshot(setup: &Setup) -> Re
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_redis_8_10_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
+fn with_peers_redis_8_8_and_dovetail_load_each_others_files_by_default() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
-        check_all_exchanges(&setup.launch(), &NewerServer::Redis810.launch()?)
+        check_all_exchanges(&setup.launch(), &NewerServer::Redis88.launch()?)
     })
 }
 

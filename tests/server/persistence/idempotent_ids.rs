@@ -152,10 +152,10 @@ fn with_peers_a_swap_back_to_redis_8_8_keeps_idempotent_ids() -> Result<(), Shor
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_idempotent_ids_cross_between_dovetail_and_redis_8_10() -> Result<(), ShortError> {
+fn with_peers_idempotent_ids_cross_to_and_from_redis_8_8_by_default() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let ours = setup.launch();
-        let theirs = NewerServer::Redis810.launch()?;
+        let theirs = NewerServer::Redis88.launch()?;
         // When Redis rewrites its log as commands, it leaves out the ids of deleted entries.
         for storage in [STORAGES[0], STORAGES[1], STORAGES[3]] {
             retry(&theirs, &ours, storage, 0)

@@ -30,21 +30,11 @@ fn copy_by_payloads(from: &mut Client, to: &Launch) -> Result<()> {
 #[ignore = "needs the servers of `cargo x peers`"]
 fn with_peers_payloads_of_all_types_cross_between_dovetail_and_newer_servers()
 -> Result<(), ShortError> {
-    exchange_payloads(&[
+    let peers = [
         NewerServer::Redis8,
-        NewerServer::Redis810,
+        NewerServer::Redis88,
         NewerServer::Valkey9,
-    ])
-}
-
-#[test]
-#[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_payloads_of_all_types_cross_between_dovetail_and_redis_8_8() -> Result<(), ShortError>
-{
-    exchange_payloads(&[NewerServer::Redis88])
-}
-
-fn exchange_payloads(peers: &[NewerServer]) -> Result<(), ShortError> {
+    ];
     setup::run("epoll", |setup| {
         let ours = setup.launch();
         for peer in peers {
@@ -53,7 +43,7 @@ fn exchange_payloads(peers: &[NewerServer]) -> Result<(), ShortError> {
                 let server = from.start()?;
                 let mut client = server.client()?;
                 fill(&mut client)?;
-                if matches!(peer, NewerServer::Redis88 | NewerServer::Redis810) {
+                if peer == NewerServer::Redis88 {
                     send_entries(&mut client)?;
                 }
                 copy_by_payloads(&mut client, to).with_context(|| format!("{peer:?}"))?;

@@ -57,9 +57,10 @@ fn with_peers_failovers_to_and_from_redis_8_8_keep_idempotent_ids() -> Result<()
 
 #[test]
 #[ignore = "needs the servers of `cargo x peers`"]
-fn with_peers_a_failover_from_redis_8_10_keeps_idempotent_ids() -> Result<(), ShortError> {
+fn with_peers_a_failover_from_redis_8_8_keeps_idempotent_ids_by_default() -> Result<(), ShortError>
+{
     setup::run("epoll", |setup| {
-        let redis = NewerServer::Redis810.launch()?;
+        let redis = NewerServer::Redis88.launch()?;
         fail_over(&redis, &setup.launch()).context("from Redis")
     })
 }

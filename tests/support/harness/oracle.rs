@@ -67,8 +67,6 @@ pub enum NewerServer {
     Redis8,
     /// Redis 8.8, with vector sets and no other module
     Redis88,
-    /// Redis 8.10
-    Redis810,
     /// Valkey 9.1
     Valkey9,
     /// Redis 8.2 with the modules for JSON, sketches, time series and search
@@ -93,7 +91,6 @@ impl NewerServer {
         let program = folder.join(match self {
             Self::Redis8 => "redis8/redis-server",
             Self::Redis88 => return launch_redis88(),
-            Self::Redis810 => "redis810/redis-server",
             Self::Valkey9 => "valkey9/valkey-server",
             Self::RedisWithModules => "types/bin/redis-full",
             Self::RedisStack => "types/bin/redis-stack",

@@ -105,7 +105,6 @@ impl Transcript {
         match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
             ["@config", name, value] => self.config.push((name.to_owned(), value.to_owned())),
             ["@peer", "redis-8.8"] => self.peers.push(NewerServer::Redis88),
-            ["@peer", "redis-8.10"] => self.peers.push(NewerServer::Redis810),
             ["@protocol", "resp2"] => self.protocols = vec![Protocol::Resp2],
             _ => bail!("unknown setting `{line}`"),
         }
