@@ -194,6 +194,17 @@ impl Client {
         .with_context(|| format!("the last value of {name} was {last:?}"))?;
         Ok(())
     }
+
+    /// Waits until the condition of an alert, such as `memory-full`, holds or has ended. Only Dovetail reports them.
+    ///
+    /// # Errors
+    /// When the deadline passes or the connection fails.
+    pub fn await_condition(&mut self, name: &str, holds: bool) -> Result<()> {
+        until(&format!("the condition {name} is {holds}"), || {
+            let is_present = self.info_of("conditions")?.get(name).is_some();
+            Ok((is_present == holds).then_some(()))
+        })
+    }
 }
 
 #[cfg(test)]
