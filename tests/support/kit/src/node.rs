@@ -36,7 +36,8 @@ pub struct Node {
     /// The options that belong to this node, whichever program runs on it.
     options: BTreeMap<String, String>,
     dir: TempDir,
-    port: ReservedPort,
+    _port: ReservedPort,
+    address: SocketAddr,
     bus_port: Option<ReservedPort>,
     public_address: SocketAddr,
 }
@@ -64,14 +65,16 @@ impl Node {
     /// When no port is free.
     pub fn new_in(launch: &Launch, dir: TempDir) -> Result<Self> {
         let port = ReservedPort::new()?;
+        let address = (Ipv4Addr::LOCALHOST, port.number()).into();
         Ok(Self {
             state: State::Down,
             server: None,
             launch: launch.clone(),
             options: BTreeMap::new(),
             dir,
-            public_address: (Ipv4Addr::LOCALHOST, port.number()).into(),
-            port,
+            _port: port,
+            address,
+            public_address: address,
             bus_port: None,
         })
     }
@@ -102,6 +105,12 @@ impl Node {
     /// Sets an option for the next starts. It overrides the launch.
     pub fn set_option(&mut self, name: &str, value: &str) {
         self.options.insert(name.to_owned(), value.to_owned());
+    }
+
+    /// Gives a node that is down the address of another host, such as a network namespace that its launch enters.
+    pub fn set_address(&mut self, address: SocketAddr) {
+        self.address = address;
+        self.public_address = address;
     }
 
     /// Tells groups to reach this node at another address: that of a proxy in front of it, or its port for TLS.
@@ -256,10 +265,10 @@ impl Node {
         &self.launch
     }
 
-    /// Its port on 127.0.0.1.
+    /// Its port, which is on 127.0.0.1 unless [`Self::set_address`] has moved it.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.port.number()
+        self.address.port()
     }
 
     /// The port of its cluster bus.
@@ -274,7 +283,7 @@ impl Node {
     /// Its address for the test's own clients.
     #[must_use]
     pub fn address(&self) -> Address {
-        Address::local(self.port())
+        Address::Tcp(self.address)
     }
 
     /// Its address for other servers.
