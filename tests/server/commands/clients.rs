@@ -400,10 +400,11 @@ fn the_reads_of_a_client_that_has_gone_are_skipped(setup: &Setup) -> Result<()> 
     drop(leaver);
     other.await_clients(1)?;
 
-    let stats = other.say("INFO commandstats")?.text();
-    let (_, calls) = stats.split_once("eval_ro:calls=").context("a count")?;
-    let calls: usize = calls.split(',').next().context("a count")?.parse()?;
-    ensure!(calls < READS / 2, "{calls} reads have run");
+    let calls = other.info()?.calls("eval_ro")?;
+    ensure!(
+        (1..READS as u64 / 2).contains(&calls),
+        "{calls} reads have run"
+    );
     Ok(())
 }
 

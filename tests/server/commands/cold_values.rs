@@ -15,14 +15,6 @@ fn start(setup: &Setup) -> Result<(Server, Client)> {
     Ok((server, client))
 }
 
-/// The number that INFO shows as `name`.
-fn metric(client: &mut Client, name: &str) -> Result<u64> {
-    let info = client.say("INFO everything")?.text();
-    let mut lines = info.lines();
-    let text = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    Ok(text.with_context(|| format!("no {name}"))?.parse()?)
-}
-
 /// Runs the commands, none of which may fail, and waits until `cold` values are cold.
 fn fill(client: &mut Client, commands: &[&str], cold: u64) -> Result<()> {
     for command in commands {
@@ -30,7 +22,7 @@ fn fill(client: &mut Client, commands: &[&str], cold: u64) -> Result<()> {
         ensure!(!reply.is_error(), "{command}: {reply}");
     }
     until("the values are cold", || {
-        Ok((metric(client, "tiered_entries")? == cold).then_some(()))
+        Ok((client.info()?.number("tiered_entries")? == cold).then_some(()))
     })
 }
 
@@ -46,15 +38,15 @@ fn sort_waits_for_the_keys_of_its_patterns(setup: &Setup) -> Result<()> {
     let sorted = "*3\r\n$1\r\nB\r\n$-1\r\n$1\r\nA\r\n";
     fill(&mut client, &data, 6)?;
     client.expect(sort, sorted)?;
-    ensure!(metric(&mut client, "tiered_blocking_reads")? == 0);
+    ensure!(client.info()?.number("tiered_blocking_reads")? == 0);
     // Each of the six keys counts once, however often the request has run.
-    ensure!(metric(&mut client, "keyspace_hits")? == 6);
+    ensure!(client.info()?.number("keyspace_hits")? == 6);
     // A transaction cannot wait, so it reads the five values at once.
     fill(&mut client, &[], 6)?;
     client.expect("MULTI", "+OK\r\n")?;
     client.expect(sort, "+QUEUED\r\n")?;
     client.expect("EXEC", &format!("*1\r\n{sorted}"))?;
-    ensure!(metric(&mut client, "tiered_blocking_reads")? >= 5);
+    ensure!(client.info()?.number("tiered_blocking_reads")? >= 5);
     Ok(())
 }
 
@@ -68,7 +60,7 @@ fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Re
         101,
     )?;
     let digest = client.say("DEBUG DIGEST")?;
-    let reads = metric(&mut client, "tiered_blocking_reads")?;
+    let reads = client.info()?.number("tiered_blocking_reads")?;
     let keys: String = (0..100).map(|number| format!(" key:{number}")).collect();
     let migrate = format!(
         "MIGRATE 127.0.0.1 {} \"\" 0 60000 KEYS long{keys}",
@@ -80,7 +72,7 @@ fn migrate_sends_cold_values_without_stopping_other_clients(setup: &Setup) -> Re
         .collect();
     ensure!(client.call(&words)? == Value::ok());
     ensure!(target.client()?.say("DEBUG DIGEST")? == digest);
-    ensure!(metric(&mut client, "tiered_blocking_reads")? == reads);
+    ensure!(client.info()?.number("tiered_blocking_reads")? == reads);
     client.expect("DBSIZE", ":0\r\n")
 }
 
@@ -164,12 +156,12 @@ fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup
     let mut client = server.client()?;
     let stored = client.call(&["SET", "long", &"x".repeat(9_000_000)])?;
     ensure!(!stored.is_error(), "{stored}");
-    let limit = metric(&mut client, "used_memory")? + (1 << 20);
+    let limit = client.info()?.number("used_memory")? + (1 << 20);
     client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")?;
     for number in 0..300 {
         client.expect(&format!("SETRANGE k{number} 10000 x"), ":10001\r\n")?;
     }
-    ensure!(metric(&mut client, "tiered_entries")? > 0);
+    ensure!(client.info()?.number("tiered_entries")? > 0);
     Ok(())
 }
 
@@ -187,7 +179,7 @@ fn questions_about_a_key_leave_its_value_cold(setup: &Setup) -> Result<()> {
     client.expect("CONFIG SET tiered-policy lru", "+OK\r\n")?;
     let untracked = "-ERR tiered-policy is neither auto nor lfu, access frequency not tracked.\r\n";
     client.expect("OBJECT FREQ k", untracked)?;
-    ensure!(metric(&mut client, "tiered_total_fetches")? == 0);
+    ensure!(client.info()?.number("tiered_total_fetches")? == 0);
     Ok(())
 }
 
@@ -223,7 +215,7 @@ fn a_long_pipeline_of_cold_reads_does_not_overflow_the_query_buffer(setup: &Setu
     let mut reader = server.client()?;
     reader.send_raw(format!("STRLEN {key}\r\n").repeat(REQUESTS).as_bytes())?;
     reader.finish_sending()?;
-    ensure!(metric(&mut client, "blocked_clients")? == 0);
+    ensure!(client.info()?.number("blocked_clients")? == 0);
     let replies = reader.read_to_close()?;
     ensure!(
         replies == b":1\r\n".repeat(REQUESTS),

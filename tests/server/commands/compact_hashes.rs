@@ -1,6 +1,7 @@
 //! Hashes with a long value and shared field names, together with the features that copy, move or read whole values.
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::await_no_child;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 const SESSIONS: usize = 60;
@@ -72,14 +73,6 @@ fn expect_shared_sessions(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-fn await_info(client: &mut Client, lines: &[&str]) -> Result<()> {
-    until("INFO shows the expected lines", || {
-        let info = client.say("INFO everything")?.text();
-        let has = |wanted: &&str| info.lines().any(|line| line == *wanted);
-        Ok(lines.iter().all(has).then_some(()))
-    })
-}
-
 fn loaded_hashes_are_as_small_as_written_ones(setup: &Setup) -> Result<()> {
     let server = setup.launch().option("tiered-spill-all", "no").start()?;
     let mut client = server.client()?;
@@ -93,10 +86,7 @@ fn loaded_hashes_are_as_small_as_written_ones(setup: &Setup) -> Result<()> {
         "CONFIG SET aof-use-rdb-preamble no appendonly yes",
         "+OK\r\n",
     )?;
-    await_info(
-        &mut client,
-        &["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"],
-    )?;
+    await_no_child(&mut client)?;
     client.expect("DEBUG LOADAOF", "+OK\r\n")?;
     expect_shared_sessions(&mut client)
 }
@@ -149,7 +139,7 @@ fn a_snapshot_in_slices_keeps_the_names_of_changed_and_flushed_hashes(setup: &Se
         vec!["FLUSHDB", "ASYNC"],
     ];
     ensure!(!client.pipeline(&requests)?.iter().any(Value::is_error));
-    await_info(&mut client, &["rdb_bgsave_in_progress:0"])?;
+    await_no_child(&mut client)?;
 
     client.expect("DEBUG RELOAD NOSAVE", "+OK\r\n")?;
     expect_shared_sessions(&mut client)
@@ -161,7 +151,7 @@ fn cold_hashes_do_not_depend_on_their_template(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     write_sessions(&mut client)?;
     client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
-    await_info(&mut client, &[&format!("tiered_entries:{SESSIONS}")])?;
+    client.await_field("tiered_entries", &SESSIONS.to_string())?;
     client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
 
     // So many other templates come and go that the unused one of the sessions is freed.

@@ -5,18 +5,6 @@ use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 const KEYS: usize = 400;
 
-/// The value of the field `name` in INFO.
-fn info(client: &mut Client, name: &str) -> Result<String> {
-    let info = client.say("INFO compression persistence")?.text();
-    let mut lines = info.lines();
-    let text = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    Ok(text.with_context(|| format!("no {name}"))?.to_owned())
-}
-
-fn await_info(client: &mut Client, name: &str, value: &str) -> Result<()> {
-    until(name, || Ok((info(client, name)? == value).then_some(())))
-}
-
 /// A JSON document of about 800 bytes whose field names occur only once in it.
 fn document(number: usize) -> String {
     let field = |index: usize| {
@@ -40,10 +28,10 @@ fn a_replica_and_a_snapshot_get_the_strings_that_were_written(setup: &Setup) -> 
     let digest = plain.say("DEBUG DIGEST")?;
 
     until("a dictionary is in use", || {
-        let is_trained = info(&mut client, "compression_dictionary_bytes")? != "0";
+        let is_trained = client.info()?.number("compression_dictionary_bytes")? > 0;
         Ok(is_trained.then_some(()))
     })?;
-    await_info(&mut client, "compression_sweep_in_progress", "0")?;
+    client.await_field("compression_sweep_in_progress", "0")?;
     ensure!(client.say("DEBUG DIGEST")? == digest);
     ensure!(client.say("DUMP k7")? == plain.say("DUMP k7")?);
 
@@ -56,7 +44,7 @@ fn a_replica_and_a_snapshot_get_the_strings_that_were_written(setup: &Setup) -> 
         Ok((follower.say("DEBUG DIGEST")? == digest).then_some(()))
     })?;
     until("the replica has a dictionary", || {
-        let is_trained = info(&mut follower, "compression_dictionary_bytes")? != "0";
+        let is_trained = follower.info()?.number("compression_dictionary_bytes")? > 0;
         Ok(is_trained.then_some(()))
     })
 }
@@ -99,7 +87,7 @@ fn bitop_decompresses_a_repeated_source_once(setup: &Setup) -> Result<()> {
     client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
 
     client.expect("BITOP XOR all a b a b missing b", ":3000\r\n")?;
-    ensure!(info(&mut client, "compression_cache_misses")? == "2");
+    ensure!(client.info()?.number("compression_cache_misses")? == 2);
     client.expect("BITCOUNT all", ":6000\r\n")
 }
 
@@ -161,16 +149,17 @@ fn backlogs_follow_the_directive_and_are_loaded_compressed(setup: &Setup) -> Res
 
     for (backend, small) in [("none", 0), ("lz4", BACKLOGS.len())] {
         client.call(&["CONFIG", "SET", "value-compression", backend])?;
-        until("the sweep ends", || {
-            let info = client.say("INFO compression")?.text();
-            Ok((!info.contains("sweep_in_progress:1")).then_some(()))
+        client.await_info("the sweep ends", |info| {
+            // Without compression, the section ends with the last compressed value.
+            let is_gone = backend == "none" && info.get("compression_sweep_in_progress").is_none();
+            Ok(is_gone || info.number("compression_sweep_in_progress")? == 0)
         })?;
         ensure!(small_backlogs(&mut client)? == small);
         ensure!(client.say("DEBUG DIGEST")? == digest);
     }
 
     client.say("BGSAVE")?;
-    await_info(&mut client, "rdb_bgsave_in_progress", "0")?;
+    client.await_field("rdb_bgsave_in_progress", "0")?;
     client.expect("DEBUG RELOAD NOSAVE", "+OK\r\n")?;
     ensure!(small_backlogs(&mut client)? == BACKLOGS.len());
     ensure!(client.say("DEBUG DIGEST")? == digest);

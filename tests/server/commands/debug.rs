@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::free_port;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, Setup, each_poller, until};
+use dovetail_tests::{Client, Replicated, Setup, each_poller, until};
 
 /// The number after `name:` in a reply.
 fn metric(text: &str, name: &str) -> Result<u64> {
@@ -295,18 +295,9 @@ fn the_server_starts_on_a_file_with_all_directives(setup: &Setup) -> Result<()> 
 }
 
 fn debug_replicate_reaches_the_replicas_only(setup: &Setup) -> Result<()> {
-    let primary = setup.start()?;
-    let replica = setup.start()?;
-    let mut here = primary.client()?;
-    let mut there = replica.client()?;
-    there.expect(
-        &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
-        "+OK\r\n",
-    )?;
-    until("the replica has the dataset", || {
-        let info = there.say("INFO replication")?.text();
-        Ok(info.contains("master_link_status:up").then_some(()))
-    })?;
+    let group = Replicated::start(&setup.launch(), 1)?;
+    let mut here = group.primary.client()?;
+    let mut there = group.replicas[0].client()?;
     here.expect("DEBUG REPLICATE SET only there", "+OK\r\n")?;
     until("the replica has run the command", || {
         Ok((there.say("GET only")?.text() == "there").then_some(()))

@@ -48,10 +48,7 @@ fn a_session_ends_after_its_duration(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     client.expect("INFO hotkeys", "$11\r\n# Hotkeys\r\n\r\n")?;
     client.expect("HOTKEYS START METRICS 1 NET DURATION 1", "+OK\r\n")?;
-    until("the session is over", || {
-        let info = client.say("INFO hotkeys")?.text();
-        Ok(info.contains("hotkeys-tracking-active:0").then_some(()))
-    })?;
+    client.await_field("hotkeys-tracking-active", "0")?;
     client.expect("SET late 1", "+OK\r\n")?;
     client.expect("HOTKEYS STOP", "$-1\r\n")?;
     let session = client.say("HOTKEYS GET")?.text();

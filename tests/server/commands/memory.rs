@@ -5,21 +5,12 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::{compresses_all_strings, has_io_threads};
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::request;
-use dovetail_tests::{Client, Setup, each_poller, setup, until};
+use dovetail_tests::{Client, Info, Setup, each_poller, setup, until};
 use std::collections::BTreeSet;
 
 /// A numeric field of INFO.
 fn info(client: &mut Client, section: &str, name: &str) -> Result<i64> {
-    number(&client.call(&["INFO", section])?.text(), name)
-}
-
-/// A numeric field in the `text` of INFO.
-fn number(text: &str, name: &str) -> Result<i64> {
-    let value = text
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        .with_context(|| format!("{name} in INFO"))?;
-    Ok(value.trim().parse()?)
+    client.info_of(section)?.parse(name)
 }
 
 /// The bytes in use for data, without those of clients. Other threads, such as those of a store for cold values, may
@@ -27,8 +18,9 @@ fn number(text: &str, name: &str) -> Result<i64> {
 fn data_bytes(client: &mut Client) -> Result<i64> {
     let mut seen = BTreeSet::new();
     until("the memory of the data is steady", || {
-        let text = client.say("INFO memory")?.text();
-        let bytes = number(&text, "used_memory")? - number(&text, "mem_not_counted_for_evict")?;
+        let info = client.info_of("memory")?;
+        let bytes =
+            info.parse::<i64>("used_memory")? - info.parse::<i64>("mem_not_counted_for_evict")?;
         Ok((!seen.insert(bytes)).then_some(bytes))
     })
 }
@@ -550,9 +542,9 @@ fn flushall_frees_in_the_background_before_it_replies(setup: &Setup) -> Result<(
     let replies = client.pipeline(&requests)?;
     ensure!(replies[0].text() == "OK");
 
-    let info = replies[1].text();
-    ensure!(number(&info, "lazyfree_pending_objects")? == 0, "{info}");
-    ensure!(number(&info, "lazyfreed_objects")? >= 3000, "{info}");
+    let info = Info::new(replies[1].text());
+    ensure!(info.number("lazyfree_pending_objects")? == 0, "{info}");
+    ensure!(info.number("lazyfreed_objects")? >= 3000, "{info}");
     Ok(())
 }
 

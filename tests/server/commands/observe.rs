@@ -1,11 +1,8 @@
 //! Tests of INFO, statistics, the slow log, latency monitoring, digests and help texts.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::await_field;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, Setup, each_poller, scope, until};
+use dovetail_tests::{Client, Info, Setup, each_poller, scope, until};
 
 /// The sections of INFO with the fields that tools need.
 const SECTIONS: &[(&str, &str, &str)] = &[
@@ -70,28 +67,6 @@ const SECTIONS: &[(&str, &str, &str)] = &[
     ("keyspace", "# Keyspace", ""),
 ];
 
-/// The fields of these sections of INFO.
-fn info(client: &mut Client, sections: &str) -> Result<BTreeMap<String, String>> {
-    let text = client.say(format!("INFO {sections}").trim_end())?.text();
-    let mut fields = BTreeMap::new();
-    for line in text
-        .split("\r\n")
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-    {
-        let (name, value) = line.split_once(':').with_context(|| format!("{line:?}"))?;
-        fields.insert(name.to_owned(), value.to_owned());
-    }
-    Ok(fields)
-}
-
-fn field(client: &mut Client, section: &str, name: &str) -> Result<String> {
-    let fields = info(client, section)?;
-    fields
-        .get(name)
-        .cloned()
-        .with_context(|| format!("INFO {section} has no {name}"))
-}
-
 /// The scan of 30,000 keys takes several slices, except in a transaction.
 fn info_keysizes_has_a_histogram_for_each_type(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
@@ -137,21 +112,26 @@ fn info_counts_active_expiry_slow_commands_and_pipelines(setup: &Setup) -> Resul
     client.expect("SET k v PX 1", "+OK\r\n")?;
     client.expect("HSETEX h PX 50 FIELDS 2 a 1 b 2", ":1\r\n")?;
     client.expect("DEBUG SLEEP 0.01", "+OK\r\n")?;
-    let number = |client: &mut Client, name| anyhow::Ok(field(client, "", name)?.parse::<f64>()?);
-    ensure!(field(&mut client, "", "slowlog_commands_count")? == "4");
+    let number = |client: &mut Client, name| client.info_of("default")?.parse::<f64>(name);
+    ensure!(
+        client
+            .info_of("default")?
+            .number("slowlog_commands_count")?
+            == 4
+    );
     let slowest = number(&mut client, "slowlog_commands_time_ms_max")?;
     ensure!(slowest >= 10.0 && slowest < number(&mut client, "slowlog_commands_time_ms_sum")?);
     for (name, count) in [
         ("expired_keys_active", "1"),
         ("expired_subkeys_active", "2"),
     ] {
-        await_field(&mut client, name, count)?;
+        client.await_field(name, count)?;
     }
-    await_field(&mut client, "active_clients", "1")?;
-    await_field(&mut client, "avg_pipeline_length", "1.00")?;
+    client.await_field("active_clients", "1")?;
+    client.await_field("avg_pipeline_length", "1.00")?;
     ensure!(number(&mut client, "used_memory_peak_time")? > 1e9);
     client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
-    ensure!(field(&mut client, "", "expired_subkeys")? == "0");
+    ensure!(client.info_of("default")?.number("expired_subkeys")? == 0);
     client.pipeline(&vec![vec![b"PING".to_vec()]; 100])?;
     ensure!(number(&mut client, "avg_pipeline_length")? > 2.0);
     Ok(())
@@ -171,13 +151,13 @@ fn info_has_all_sections_and_fields(setup: &Setup) -> Result<()> {
             default.contains(&format!("{header}\r\n")),
             "INFO has no {header}"
         );
-        let known = info(&mut client, name)?;
+        let info = Info::new(text);
         for field in fields.split_whitespace() {
-            ensure!(
-                known.contains_key(field),
-                "INFO {name} has no {field}:\n{text}"
-            );
+            info.text(field).context(*name)?;
         }
+        let is_well_formed =
+            |line: &str| line.is_empty() || line.starts_with('#') || line.contains(':');
+        ensure!(info.to_string().split("\r\n").all(is_well_formed), "{info}");
     }
     let all = client.say("INFO everything")?.text();
     for header in ["# Commandstats", "# Errorstats", "# Latencystats"] {
@@ -197,9 +177,7 @@ fn info_debug_describes_the_event_loop(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     client.expect("DEBUG SLEEP 0.05", "+OK\r\n")?;
     client.expect("SET k v", "+OK\r\n")?;
-    let metric = |client: &mut Client, name: &str| -> Result<u64> {
-        Ok(field(client, "debug", name)?.parse()?)
-    };
+    let metric = |client: &mut Client, name| client.info_of("debug")?.number(name);
     for name in ["eventloop_duration_aof_sum", "eventloop_duration_cron_sum"] {
         until(name, || Ok((metric(&mut client, name)? > 0).then_some(())))?;
     }
@@ -220,11 +198,8 @@ fn forks_are_reported_to_the_latency_monitor(setup: &Setup) -> Result<()> {
         client.say(&format!("DEBUG POPULATE {keys} key 200"))?;
         keys *= 2;
         client.say("BGSAVE")?;
-        until("the save has ended", || {
-            let running = field(&mut client, "persistence", "rdb_bgsave_in_progress")?;
-            Ok((running == "0").then_some(()))
-        })?;
-        let micros: u64 = field(&mut client, "stats", "latest_fork_usec")?.parse()?;
+        client.await_field("rdb_bgsave_in_progress", "0")?;
+        let micros = client.info_of("stats")?.number("latest_fork_usec")?;
         Ok((micros >= 1000).then_some(()))
     })?;
     let latest = client.say("LATENCY HISTORY fork")?.items();
@@ -259,24 +234,26 @@ fn info_values_are_correct(setup: &Setup) -> Result<()> {
         ("errorstats", "errorstat_ERR", "count=2"),
         ("memory", "maxmemory_policy", "noeviction"),
     ] {
-        let got = field(&mut client, section, name)?;
-        ensure!(got == value, "{name} is {got}, want {value}");
+        client.info_of(section)?.expect(name, value)?;
     }
-    let keyspace = field(&mut client, "keyspace", "db0")?;
+    let keyspace = client.info_of("keyspace")?.text("db0")?.to_owned();
     ensure!(
         keyspace.starts_with("keys=2,expires=1,avg_ttl="),
         "{keyspace}"
     );
-    let get = field(&mut client, "commandstats", "cmdstat_get")?;
+    let get = client
+        .info_of("commandstats")?
+        .text("cmdstat_get")?
+        .to_owned();
     ensure!(get.starts_with("calls=2,usec="), "{get}");
     ensure!(get.contains(",rejected_calls=1,failed_calls=0"), "{get}");
     client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
     ensure!(
-        field(&mut client, "stats", "keyspace_hits")? == "0",
+        client.info_of("stats")?.number("keyspace_hits")? == 0,
         "RESETSTAT resets"
     );
     client.expect("CMS.QUERY missing a", "-CMS: key does not exist\r\n")?;
-    ensure!(field(&mut client, "errorstats", "errorstat_CMS_")? == "count=1");
+    ensure!(client.info_of("errorstats")?.text("errorstat_CMS_")? == "count=1");
     Ok(())
 }
 
@@ -289,11 +266,13 @@ fn info_names_the_version_and_the_poller(setup: &Setup) -> Result<()> {
             ("server_name", "dovetail"),
             ("multiplexing_api", poller),
         ] {
-            let got = field(&mut client, "server", name)?;
-            ensure!(got == value, "{name} is {got}, want {value}");
+            client.info_of("server")?.expect(name, value)?;
         }
         ensure!(
-            !field(&mut client, "server", "dovetail_version")?.is_empty(),
+            !client
+                .info_of("server")?
+                .text("dovetail_version")?
+                .is_empty(),
             "a version"
         );
     }
@@ -325,16 +304,10 @@ fn info_counts_connected_clients(setup: &Setup) -> Result<()> {
     let mut watcher = server.client()?;
     let mut blocked = server.client()?;
     blocked.send(&["WAIT", "1", "0"])?;
-    until("one blocked client of two", || {
-        let fields = info(&mut watcher, "clients")?;
-        let is = |name: &str, value: &str| fields.get(name).is_some_and(|v| v == value);
-        Ok((is("connected_clients", "2") && is("blocked_clients", "1")).then_some(()))
-    })?;
+    watcher.await_field("blocked_clients", "1")?;
+    watcher.await_clients(2)?;
     drop(blocked);
-    until("the blocked client is disconnected", || {
-        let count = field(&mut watcher, "clients", "connected_clients")?;
-        Ok((count == "1").then_some(()))
-    })
+    watcher.await_clients(1)
 }
 
 fn expired_keys_are_removed_and_counted(setup: &Setup) -> Result<()> {
@@ -348,7 +321,7 @@ fn expired_keys_are_removed_and_counted(setup: &Setup) -> Result<()> {
         Ok((client.say("DBSIZE")?.integer() == Some(0)).then_some(()))
     })?;
     ensure!(
-        field(&mut client, "stats", "expired_keys")? == "100",
+        client.info_of("stats")?.number("expired_keys")? == 100,
         "all are counted"
     );
     Ok(())
@@ -688,9 +661,9 @@ fn memory_commands_report_plausible_values(setup: &Setup) -> Result<()> {
             "MEMORY STATS has no {name}: {names:?}"
         );
     }
-    let before: i64 = field(&mut client, "memory", "used_memory")?.parse()?;
+    let before: i64 = client.info_of("memory")?.parse("used_memory")?;
     client.say("DEBUG POPULATE 10000 key 1000")?;
-    let after: i64 = field(&mut client, "memory", "used_memory")?.parse()?;
+    let after: i64 = client.info_of("memory")?.parse("used_memory")?;
     ensure!(
         after - before > 9_000_000,
         "10 MB more make {}",
