@@ -6,13 +6,13 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, field, seed, start_in_dir};
+use dovetail_tests::durable::{await_no_child, seed, start_in_dir};
 use dovetail_tests::generate::Family::{BadArguments, ModuleExtras, Transactions};
 use dovetail_tests::generate::words;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_replication, await_same_offset, replicate_from};
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::{Server, Setup, one_poller, until};
+use dovetail_tests::{Replicated, Server, Setup, one_poller, until};
 
 use crate::workload::{DATABASES, Digests, digests, ensure_has, launch, plan, rounds, run};
 
@@ -47,7 +47,7 @@ fn settled(server: &Server) -> Result<Digests> {
 /// Gives every fifth key an expiry time, and evicts all keys that have one.
 fn evict(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    let before = field(&mut client, "evicted_keys")?;
+    let before = client.info()?.number("evicted_keys")?;
     for (db, key) in settled(server)?.into_keys().step_by(5) {
         let expire = vec![b"EXPIRE".to_vec(), key, b"100000".to_vec()];
         client.pipeline(&[words(&format!("SELECT {db}")), expire])?;
@@ -58,15 +58,16 @@ fn evict(server: &Server) -> Result<()> {
     )?;
     until("all keys with an expiry time are evicted", || {
         client.say("SET refused value")?;
-        let keyspace = client.say("INFO keyspace")?.text();
-        Ok(
-            (keyspace.matches("expires=").count() == keyspace.matches("expires=0,").count())
-                .then_some(()),
-        )
+        let keyspace = client.info_of("keyspace")?;
+        let mut volatile_keys = 0;
+        for (db, _) in keyspace.fields() {
+            volatile_keys += keyspace.record(db)?.number("expires")?;
+        }
+        Ok((volatile_keys == 0).then_some(()))
     })?;
     client.expect("CONFIG SET maxmemory 0", "+OK\r\n")?;
     ensure!(
-        field(&mut client, "evicted_keys")? != before,
+        client.info()?.number("evicted_keys")? > before,
         "nothing was evicted"
     );
     Ok(())
@@ -100,12 +101,12 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_method: &str, preamble: &
         replicate_from(&replica, primary.port())?;
         work(&primary, &mut seed)?;
         await_replication(&replica)?;
-        let syncs = field(&mut client, "sync_full")?;
+        let syncs = client.info()?.number("sync_full")?;
         await_no_child(&mut client)?;
         ensure!(!client.say("BGREWRITEAOF")?.is_error());
         work(&primary, &mut seed)?;
         await_no_child(&mut client)?;
-        await_field(&mut client, "aof_last_bgrewrite_status", "ok")?;
+        client.await_field("aof_last_bgrewrite_status", "ok")?;
         evict(&primary)?;
         work(&primary, &mut seed)?;
         let expected = settled(&primary)?;
@@ -113,7 +114,7 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_method: &str, preamble: &
         await_same_offset(&[&primary, &replica])?;
         ensure_has(&replica, &expected).with_context(|| format!("the replica, seed {seed}"))?;
         ensure!(
-            field(&mut client, "sync_full")? == syncs,
+            client.info()?.number("sync_full")? == syncs,
             "the replica has lost its link: {}",
             replica.log()
         );
@@ -174,11 +175,9 @@ fn migrated_keys_agree(setup: &Setup) -> Result<()> {
 
 /// Redis refuses COPY for a Bloom filter, so its replicas and its readers of the log would lose the copy.
 fn a_copied_filter_reaches_the_replica_without_copy(setup: &Setup) -> Result<()> {
-    let primary = launch(setup).start()?;
-    let replica = launch(setup).start()?;
-    replicate_from(&replica, primary.port())?;
-    await_replication(&replica)?;
-    let mut client = primary.client()?;
+    let group = Replicated::start(&launch(setup), 1)?;
+    let replica = &group.replicas[0];
+    let mut client = group.primary.client()?;
     for command in [
         "BF.ADD a item",
         "EXPIRE a 100000",
@@ -188,9 +187,8 @@ fn a_copied_filter_reaches_the_replica_without_copy(setup: &Setup) -> Result<()>
     ] {
         client.expect(command, ":1\r\n")?;
     }
-    await_same_offset(&[&primary, &replica])?;
-    ensure_has(&replica, &digests(&mut client)?)?;
-    let executed = replica.client()?.say("INFO commandstats")?.text();
-    ensure!(!executed.contains("cmdstat_copy"), "{executed}");
+    group.await_ready()?;
+    ensure_has(replica.server()?, &digests(&mut client)?)?;
+    ensure!(replica.info()?.calls("copy")? == 0);
     Ok(())
 }

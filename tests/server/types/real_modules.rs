@@ -3,7 +3,7 @@
 //! `dovetail_tests::module_differences` lists the replies that differ on purpose.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{Findings, await_no_child, copy_with, field, seed, start_in_dir};
+use dovetail_tests::durable::{Findings, await_no_child, copy_with, seed, start_in_dir};
 use dovetail_tests::generate::{Command, Family, Plan, words};
 use dovetail_tests::oracle::NewerServer::{self, Redis88, RedisStack, RedisWithModules};
 use dovetail_tests::replicas::{
@@ -215,8 +215,7 @@ fn by_replication(real: NewerServer, writer: &Launch, reader: &Launch) -> Result
     await_replication(&replica)?;
     work_later(real, &primary, 5)?;
     await_same_offset(&[&primary, &replica])?;
-    let syncs = field(&mut primary.client()?, "sync_full")?;
-    ensure!(syncs == "1", "the replica has lost its link");
+    primary.client()?.info()?.expect("sync_full", "1")?;
     replica.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     Ok([primary, replica])
 }

@@ -1,7 +1,6 @@
 //! Time series on replicas, and clients that wait for samples.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::generate::words;
 use dovetail_tests::replicas::{await_same_offset, quick_replication, start_chain};
 use dovetail_tests::{Client, Setup, one_poller, until};
@@ -15,9 +14,7 @@ one_poller! {
 /// Sends `line` for `reader`, and waits until it is blocked. `other` is a client of the same server.
 fn block(reader: &mut Client, line: &str, other: &mut Client) -> Result<()> {
     reader.send(&words(line))?;
-    until("the reader is blocked", || {
-        Ok((field(other, "blocked_clients")? == "1").then_some(()))
-    })
+    other.await_field("blocked_clients", "1")
 }
 
 fn ensure_reply(reader: &mut Client, expected: &str) -> Result<()> {
@@ -73,12 +70,7 @@ fn a_reader_that_is_unblocked_gets_the_samples_so_far(setup: &Setup) -> Result<(
     writer.expect(&format!("CLIENT UNBLOCK {id}"), ":1\r\n")?;
     ensure_reply(&mut reader, "*1\r\n*2\r\n:2\r\n+2\r\n")?;
     reader.expect("PING", "+PONG\r\n")?;
-    ensure!(
-        writer
-            .say("INFO commandstats")?
-            .text()
-            .contains("cmdstat_ts.read:calls=1,")
-    );
+    ensure!(writer.info()?.calls("ts.read")? == 1);
     Ok(())
 }
 
