@@ -1,7 +1,6 @@
 //! FT.AGGREGATE and its cursors.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 use crate::{await_index, brief, named};
@@ -220,7 +219,7 @@ fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()
     ensure!(client.call(&["EVAL", script, "0"])?.is_null());
     await_index(client, "i")?;
     // The queries then get 8 MB together, which is more than is free.
-    let limit = field(client, "used_memory")?.parse::<u64>()? + (3 << 20);
+    let limit = client.info()?.number("used_memory")? + (3 << 20);
     let evicting = format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random");
     check(client, &evicting, "OK")?;
     let is_refused =

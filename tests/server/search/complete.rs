@@ -1,10 +1,9 @@
 //! At the defaults, a query finds all documents that match it, however large a pattern or a value is.
 
-use crate::hidden::two_nodes;
 use crate::life::{OK, must};
 use crate::{brief, named};
 use anyhow::{Result, ensure};
-use dovetail_tests::{Client, Setup, one_poller, until};
+use dovetail_tests::{Client, Cluster, Setup, one_poller, until};
 use std::f64::consts::TAU;
 
 one_poller! {
@@ -74,13 +73,14 @@ fn a_pattern_stands_for_all_its_words(setup: &Setup) -> Result<()> {
 fn a_shard_searches_all_words_unless_it_has_a_cap_and_then_the_coordinator_warns(
     setup: &Setup,
 ) -> Result<()> {
-    let [shard, coordinator] = two_nodes(setup)?;
+    let cluster = Cluster::start(&setup.launch(), &Cluster::even_slots(2))?;
+    let (shard, coordinator) = (&cluster.nodes[0], &cluster.nodes[1]);
     let mut shard = shard.client()?;
     shard.expect(CREATE, OK)?;
     add_orders(&mut shard)?;
     ensure_all_are_found(&mut coordinator.client()?)?;
 
-    let mut client = coordinator.client_resp3()?;
+    let mut client = coordinator.server()?.client_resp3()?;
     for (cap, warnings) in [
         (500, "[]"),
         (499, "[Max prefix expansions limit was reached]"),

@@ -3,9 +3,7 @@
 use crate::life::{OK, documents, must};
 use crate::named;
 use anyhow::{Result, ensure};
-use dovetail_tests::process::free_port;
-use dovetail_tests::replicas::await_cluster;
-use dovetail_tests::{Client, Server, Setup, one_poller};
+use dovetail_tests::{Client, Cluster, Setup, one_poller};
 
 one_poller! {
     documents_in_a_slot_that_is_not_served_are_left_out_of_everything,
@@ -15,27 +13,6 @@ one_poller! {
 const SLOT: u16 = 3300;
 /// More than a slice hides.
 const STRAYS: i64 = 500;
-
-/// Two nodes with half of the slots each.
-pub(crate) fn two_nodes(setup: &Setup) -> Result<[Server; 2]> {
-    let start = |slots: &str| -> Result<_> {
-        let bus = free_port()?.to_string();
-        let launch = setup.launch().option("cluster-enabled", "yes");
-        let server = launch.option("cluster-port", &bus).start()?;
-        server
-            .client()?
-            .expect(&format!("CLUSTER ADDSLOTSRANGE {slots}"), OK)?;
-        Ok((server, bus))
-    };
-    let (first, _) = start("0 8191")?;
-    let (second, bus) = start("8192 16383")?;
-    let meet = format!("CLUSTER MEET 127.0.0.1 {} {bus}", second.port());
-    first.client()?.expect(&meet, OK)?;
-    for server in [&first, &second] {
-        await_cluster(&mut server.client()?)?;
-    }
-    Ok([first, second])
-}
 
 /// Checks that queries find the one document of the second node, and so many `strays`.
 fn ensure_found(client: &mut Client, strays: i64) -> Result<()> {
@@ -63,7 +40,8 @@ fn ensure_found(client: &mut Client, strays: i64) -> Result<()> {
 }
 
 fn documents_in_a_slot_that_is_not_served_are_left_out_of_everything(setup: &Setup) -> Result<()> {
-    let [first, second] = two_nodes(setup)?;
+    let cluster = Cluster::start(&setup.launch(), &Cluster::even_slots(2))?;
+    let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     let mut client = first.client()?;
     let mut holder = second.client()?;
     let create = "FT.CREATE i SCHEMA color TAG title TEXT n NUMERIC INDEXMISSING \

@@ -2,13 +2,11 @@
 
 use crate::{await_index, named};
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{
-    aof_folder, await_field, await_no_child, field, manifest, start_in_dir,
-};
+use dovetail_tests::durable::{aof_folder, await_no_child, manifest, start_in_dir};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
-use dovetail_tests::{Client, Server, Setup, Value, one_poller, until};
+use dovetail_tests::{Client, Node, Replicated, Server, Setup, Value, one_poller, until};
 use std::fs;
 use std::ops::Range;
 
@@ -208,8 +206,8 @@ fn expired_keys_and_fields_leave_the_index(setup: &Setup) -> Result<()> {
             "HPEXPIRE doc:4 5 FIELDS 3 color n title",
         ];
         must(&mut client, &["PEXPIRE doc:0 5", fields[0], fields[1]])?;
-        await_field(&mut client, "expired_keys", "1")?;
-        await_field(&mut client, "expired_subkeys", "4")?;
+        client.await_field("expired_keys", "1")?;
+        client.await_field("expired_subkeys", "4")?;
         ensure!(ensure_exact(&mut client)? == 7);
         must(
             &mut client,
@@ -232,7 +230,7 @@ fn evicted_keys_leave_the_index(setup: &Setup) -> Result<()> {
     client.expect("CONFIG SET maxmemory-policy volatile-lru maxmemory 1", OK)?;
     until("eight keys are evicted", || {
         client.say("SET refused value")?;
-        Ok((field(&mut client, "evicted_keys")? == "8").then_some(()))
+        Ok((client.info()?.number("evicted_keys")? == 8).then_some(()))
     })?;
     client.expect("FT.SEARCH i @color:{red} LIMIT 0 0", "*1\r\n:6\r\n")?;
     ensure!(
@@ -328,12 +326,12 @@ fn a_replica_has_the_indexes_and_keeps_them_when_it_is_promoted(setup: &Setup) -
         &["CLIENT KILL TYPE replica", "PEXPIRE doc:0 1"],
     )?;
     define_more(&mut client)?;
-    await_field(&mut client, "expired_keys", "1")?;
-    await_field(&mut client, "sync_partial_ok", "1")?;
+    client.await_field("expired_keys", "1")?;
+    client.await_field("sync_partial_ok", "1")?;
     await_same_offset(&[&primary, &replica])?;
     ensure_defined(&replica, 9)?;
     ensure_defined(&primary, 9)?;
-    ensure!(field(&mut client, "sync_full")? == "1");
+    ensure!(client.info()?.number("sync_full")? == 1);
     client.expect("FT.DEL i doc:2", ":1\r\n")?;
     await_same_offset(&[&primary, &replica])?;
     let mut client = replica.client()?;
@@ -364,24 +362,25 @@ fn a_full_resync_replaces_the_indexes(setup: &Setup) -> Result<()> {
 
 fn a_temporary_index_ends_on_replicas_and_in_the_log_too(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let primary = launch.start()?;
-    let replica = launch.start()?;
-    replicate_from(&replica, primary.port())?;
-    await_replication(&replica)?;
-    let mut client = primary.client()?;
+    let mut group = Replicated::start(&launch, 1)?;
+    let mut client = group.primary.client()?;
     let create = "FT.CREATE i PREFIX 1 doc: TEMPORARY 1 SCHEMA color TAG";
     must(
         &mut client,
         &["HSET doc:0 color red", "SET other 1", create],
     )?;
-    let is_gone = |server: &Server| {
+    let is_gone = |server: &Node| {
         let mut client = server.client()?;
         let is_empty = client.say("FT._LIST")? == Value::Array(Vec::new());
         anyhow::Ok(is_empty && client.say("DBSIZE")? == Value::Integer(1))
     };
-    until("the index ends", || Ok(is_gone(&primary)?.then_some(())))?;
-    await_same_offset(&[&primary, &replica])?;
-    ensure!(is_gone(&replica)? && is_gone(&start_in_dir(&launch, primary.into_dir())?)?);
+    until("the index ends", || {
+        Ok(is_gone(&group.primary)?.then_some(()))
+    })?;
+    group.await_ready()?;
+    ensure!(is_gone(&group.replicas[0])?);
+    group.primary.restart()?;
+    ensure!(is_gone(&group.primary)?);
     Ok(())
 }
 
@@ -529,17 +528,17 @@ fn long_searches_keep_their_place_and_may_lose_their_client(setup: &Setup) -> Re
         .collect();
     let expected = "*2\r\n:20000\r\n$9\r\ndoc:19999\r\n:1\r\n*2\r\n:19999\r\n$9\r\ndoc:19998\r\n";
     ensure!(replies == expected.as_bytes(), "{}", replies.escape_ascii());
-    ensure!(field(&mut client, "cmdstat_ft.search")?.starts_with("calls=2,"));
+    ensure!(client.info()?.calls("ft.search")? == 2);
     let mut others = [server.client()?, server.client()?, server.client()?];
     for other in &mut others {
         other.send_raw(LONG.repeat(MANY).as_bytes())?;
     }
-    await_field(&mut client, "blocked_clients", "3")?;
+    client.await_field("blocked_clients", "3")?;
     client.expect("CLIENT KILL TYPE normal", ":3\r\n")?;
-    await_field(&mut client, "blocked_clients", "0")?;
+    client.await_field("blocked_clients", "0")?;
     let mut other = server.client()?;
     other.send_raw(LONG.repeat(MANY).as_bytes())?;
-    await_field(&mut client, "blocked_clients", "1")?;
+    client.await_field("blocked_clients", "1")?;
     client.expect("FLUSHALL", OK)?;
     ensure!(other.read_many(MANY)?.last().is_some_and(Value::is_error));
     Ok(())

@@ -3,12 +3,12 @@
 use crate::life::{CREATE, OK, documents, fill, must};
 use crate::{await_index, named};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{aof_folder, field, manifest, start_in_dir};
+use dovetail_tests::durable::{aof_folder, manifest};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::{Client, Setup, Value, one_poller, until};
+use dovetail_tests::{Client, Replicated, Setup, Value, one_poller, until};
 
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -30,7 +30,7 @@ fn document_count() -> u16 {
 }
 
 fn used_memory(client: &mut Client) -> Result<u64> {
-    Ok(field(client, "used_memory")?.parse()?)
+    client.info()?.number("used_memory")
 }
 
 /// Writes the documents, and leaves little more memory than they take. Returns the limit.
@@ -86,7 +86,7 @@ fn keys_are_evicted_for_a_scan(setup: &Setup) -> Result<()> {
     fill_memory(&mut client, "allkeys-random")?;
     client.expect(CREATE, OK)?;
     await_index(&mut client, "i")?;
-    ensure!(field(&mut client, "evicted_keys")? != "0");
+    ensure!(client.info()?.number("evicted_keys")? > 0);
     client.expect("CONFIG SET maxmemory 0", OK)?;
     ensure!(Value::Integer(documents(&mut client)?) == client.say("DBSIZE")?);
     Ok(())
@@ -111,20 +111,18 @@ fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
 
 fn documents_are_deleted_in_slices_on_replicas_and_in_the_log_too(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let primary = launch.start()?;
-    let replica = launch.start()?;
-    replicate_from(&replica, primary.port())?;
-    await_replication(&replica)?;
-    let mut client = primary.client()?;
+    let mut group = Replicated::start(&launch, 1)?;
+    let mut client = group.primary.client()?;
     must(&mut client, &[CREATE, "SET other 1"])?;
     fill(&mut client, 0..5000)?;
     client.expect("FT.DROPINDEX i DD", OK)?;
-    ensure!(field(&mut client, "cmdstat_ft.dropindex")?.starts_with("calls=1,"));
-    await_same_offset(&[&primary, &replica])?;
+    ensure!(client.info()?.calls("ft.dropindex")? == 1);
+    group.await_ready()?;
     // Each slice is recorded as a transaction.
-    let log = aof_folder(primary.dir()).join(&manifest(primary.dir())?[1].0);
+    let log = aof_folder(group.primary.dir()).join(&manifest(group.primary.dir())?[1].0);
     ensure!(std::fs::read_to_string(log)?.matches("EXEC").count() > 10);
-    for server in [replica, start_in_dir(&launch, primary.into_dir())?] {
+    group.primary.restart()?;
+    for server in group.nodes() {
         server.client()?.expect("FT._LIST", "*0\r\n")?;
         server.client()?.expect("DBSIZE", ":1\r\n")?;
     }
