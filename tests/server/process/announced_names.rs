@@ -1,26 +1,25 @@
 //! Nodes of a cluster that announce a host name in `cluster-announce-ip`.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::deadline::until;
-use dovetail_tests::process::free_port;
-use dovetail_tests::replicas::await_replication;
-use dovetail_tests::{Launch, Server, Setup, one_poller};
+use dovetail_tests::{Node, Setup, one_poller, until};
 
-fn node(setup: &Setup, bus_port: u16) -> Launch {
-    setup
+fn start(setup: &Setup) -> Result<Node> {
+    let launch = setup
         .launch()
-        .option("cluster-enabled", "yes")
-        .option("cluster-port", &bus_port.to_string())
         .option("cluster-announce-ip", "localhost")
         .option("repl-diskless-sync-delay", "0")
         // With this password, a node proves itself before a replica follows it.
         .option("user", "node on >secret +@all ~* &*")
         .option("masteruser", "node")
-        .option("masterauth", "secret")
+        .option("masterauth", "secret");
+    let mut node = Node::new(&launch)?;
+    node.enable_cluster()?;
+    node.restart()?;
+    Ok(node)
 }
 
 /// Waits until `server` is connected to `count` nodes, itself included, and knows all of them by name.
-fn await_names(server: &Server, count: usize) -> Result<()> {
+fn await_names(server: &Node, count: usize) -> Result<()> {
     let mut client = server.client()?;
     until("nodes with host names", || {
         let nodes = client.say("CLUSTER NODES")?.text();
@@ -34,20 +33,12 @@ fn await_names(server: &Server, count: usize) -> Result<()> {
 }
 
 fn nodes_and_clients_find_a_node_by_its_name(setup: &Setup) -> Result<()> {
-    let bus_ports = [free_port()?, free_port()?, free_port()?];
-    let primary = node(setup, bus_ports[0]).start()?;
-    let other = node(setup, bus_ports[1]).start()?;
-    let replica = node(setup, bus_ports[2]).start()?;
+    let (primary, other, mut replica) = (start(setup)?, start(setup)?, start(setup)?);
 
     // The last two learn of each other only by gossip, which has the name.
-    let mut admin = primary.client()?;
-    admin.expect("CLUSTER ADDSLOTSRANGE 0 16383", "+OK\r\n")?;
-    for (server, bus_port) in [(&other, bus_ports[1]), (&replica, bus_ports[2])] {
-        admin.expect(
-            &format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", server.port()),
-            "+OK\r\n",
-        )?;
-    }
+    primary.run("CLUSTER ADDSLOTSRANGE 0 16383")?;
+    primary.meet(&other)?;
+    primary.meet(&replica)?;
     for server in [&primary, &other, &replica] {
         await_names(server, 3)?;
     }
@@ -58,21 +49,16 @@ fn nodes_and_clients_find_a_node_by_its_name(setup: &Setup) -> Result<()> {
         Ok((client.say("GET foo")?.text() == moved).then_some(()))
     })?;
 
-    let id = admin.say("CLUSTER MYID")?.text();
-    replica
-        .client()?
-        .expect(&format!("CLUSTER REPLICATE {id}"), "+OK\r\n")?;
-    await_replication(&replica)?;
+    replica.run(&format!("CLUSTER REPLICATE {}", primary.id()?))?;
+    replica.await_field("master_link_status", "up")?;
 
     // After a restart, `nodes.conf` has nothing but names.
-    let port = replica.port();
-    let dir = dovetail_tests::durable::stop(replica)?;
-    let file = std::fs::read_to_string(dir.path().join("nodes.conf"))?;
+    replica.stop()?;
+    let file = std::fs::read_to_string(replica.dir().join("nodes.conf"))?;
     ensure!(file.matches(" localhost:").count() == 3, "{file}");
-    let mut replica = node(setup, bus_ports[2]).spawn_in(dir, port)?;
-    replica.wait_ready()?;
+    replica.restart()?;
     await_names(&replica, 3)?;
-    await_replication(&replica)
+    replica.await_field("master_link_status", "up")
 }
 
 one_poller!(nodes_and_clients_find_a_node_by_its_name);

@@ -1,12 +1,7 @@
 //! Busy polling (`busy-poll-us`) with real pollers: the server works as usual, and stops polling when it is idle.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
-use dovetail_tests::{Client, Setup, each_poller, until};
-
-fn number(client: &mut Client, name: &str) -> Result<u64> {
-    Ok(field(client, name)?.parse()?)
-}
+use dovetail_tests::{Setup, each_poller, until};
 
 fn polling_finds_requests_and_ends_when_there_are_none(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
@@ -14,25 +9,25 @@ fn polling_finds_requests_and_ends_when_there_are_none(setup: &Setup) -> Result<
     }
     let server = setup.start()?;
     let mut client = server.client()?;
-    ensure!(number(&mut client, "busy_poll_usec")? == 0);
+    ensure!(client.info()?.number("busy_poll_usec")? == 0);
 
     client.expect("CONFIG SET busy-poll-us 100000", "+OK\r\n")?;
     until("a poll finds a request", || {
-        Ok((number(&mut client, "busy_poll_hits")? > 0).then_some(()))
+        Ok((client.info()?.number("busy_poll_hits")? > 0).then_some(()))
     })?;
 
     // No event arrives while the client is blocked.
     client.expect("CONFIG SET busy-poll-us 1000", "+OK\r\n")?;
-    let misses = number(&mut client, "busy_poll_misses")?;
+    let misses = client.info()?.number("busy_poll_misses")?;
     until("the server goes to sleep", || {
         client.expect("BLPOP missing 0.02", "*-1\r\n")?;
-        Ok((number(&mut client, "busy_poll_misses")? > misses).then_some(()))
+        Ok((client.info()?.number("busy_poll_misses")? > misses).then_some(()))
     })?;
 
     client.expect("CONFIG SET busy-poll-us 0", "+OK\r\n")?;
-    let spent = number(&mut client, "busy_poll_usec")?;
+    let spent = client.info()?.number("busy_poll_usec")?;
     client.expect("BLPOP missing 0.01", "*-1\r\n")?;
-    ensure!(spent > 0 && number(&mut client, "busy_poll_usec")? == spent);
+    ensure!(spent > 0 && client.info()?.number("busy_poll_usec")? == spent);
     Ok(())
 }
 

@@ -281,10 +281,7 @@ fn charts_start_a_primary_and_a_replica_that_reach_each_other(setup: &Setup) -> 
     let mut replica = Started::new(setup, &root, &arguments)?;
     let mut client = replica.client()?;
     client.expect("AUTH secret", "+OK\r\n")?;
-    until("the replica to follow its primary", || {
-        let info = client.say("INFO replication")?.text();
-        Ok(info.contains("master_link_status:up").then_some(()))
-    })?;
+    client.await_field("master_link_status", "up")?;
     let reply = client.say("FLUSHALL")?;
     ensure!(reply.text().contains("unknown command"), "{reply}");
     Ok(())

@@ -4,7 +4,6 @@ use crate::switching::{await_progress, switch, under_load};
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::certificates::{Certificates, Validity};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::durable::field;
 use dovetail_tests::process::free_port;
 use dovetail_tests::setup::usable_pollers;
 use dovetail_tests::{Address, Client, Launch, Server, Setup, Value, each_poller, until};
@@ -82,9 +81,11 @@ fn encrypted_clients_are_served(setup: &Setup) -> Result<()> {
         client.expect("QUIT", "+OK\r\n")?;
         ensure!(client.read_to_close()?.is_empty());
     }
-    let info = tls.server.client()?.say("INFO server")?.text();
-    let listener = format!("listener1:name=tls,bind=127.0.0.1,port={}\r\n", tls.port);
-    ensure!(info.contains(&listener), "{info}");
+    let listener = format!("name=tls,bind=127.0.0.1,port={}", tls.port);
+    tls.server
+        .client()?
+        .info()?
+        .expect("listener1", &listener)?;
     Ok(())
 }
 
@@ -151,13 +152,8 @@ fn unfinished_handshakes_give_way_to_clients(setup: &Setup) -> Result<()> {
     let connect = |_| TcpStream::connect(("127.0.0.1", tls.port)).context("connecting");
     let unfinished: Vec<TcpStream> = (0..6).map(connect).collect::<Result<_>>()?;
     let mut control = tls.server.client()?;
-    until(
-        "the client that has waited for the start to be gone",
-        || {
-            let info = control.say("INFO clients")?.text();
-            Ok(info.contains("connected_clients:1\r\n").then_some(()))
-        },
-    )?;
+    // Until the client that has waited for the start is gone, it takes a place.
+    control.await_clients(1)?;
     let mut others = [tls.server.client()?, tls.server.client()?];
     for client in &mut others {
         client.expect("PING", "+PONG\r\n")?;
@@ -271,7 +267,11 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
         launch.option("tls-auto-reload-interval", "1")
     })?;
     let mut control = tls.server.client()?;
-    let serial = |control: &mut Client| field_of(control, "tls_server_cert_serial");
+    let serial = |control: &mut Client| {
+        control
+            .info_of("tls")?
+            .parse::<String>("tls_server_cert_serial")
+    };
     let first = serial(&mut control)?;
     let mut old = tls.ping(Some("client"))?;
     tls.certificates
@@ -283,7 +283,7 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
     tls.ping(Some("client"))?;
     fs::write(tls.certificates.path("server.crt"), "broken")?;
     tls.server.wait_log("the old ones stay in use")?;
-    await_alert(&mut control, true)?;
+    control.await_condition("certificates-refused", true)?;
     ensure!(serial(&mut control)? == second);
     tls.ping(Some("client"))?;
     // Setting the same name again reads the file again.
@@ -297,16 +297,8 @@ fn renewed_certificates_are_used_without_a_restart(setup: &Setup) -> Result<()> 
         .issue("server", &["localhost", "127.0.0.1"], Validity::Valid)?;
     control.expect(&set, "+OK\r\n")?;
     ensure!(serial(&mut control)? != second);
-    await_alert(&mut control, false)?;
+    control.await_condition("certificates-refused", false)?;
     tls.ping(Some("client")).map(drop)
-}
-
-/// Waits until the alert about refused files is raised, or has ended.
-fn await_alert(control: &mut Client, is_raised: bool) -> Result<()> {
-    until("the alert to change", || {
-        let info = control.say("INFO everything")?.text();
-        Ok((info.contains("certificates-refused") == is_raised).then_some(()))
-    })
 }
 
 fn a_joined_file_of_authorities_admits_the_clients_of_each(setup: &Setup) -> Result<()> {
@@ -341,15 +333,6 @@ fn a_server_warns_if_it_would_refuse_its_own_certificate(setup: &Setup) -> Resul
     Ok(())
 }
 
-fn field_of(client: &mut Client, name: &str) -> Result<String> {
-    let info = client.say("INFO tls")?.text();
-    let line = info
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    line.map(str::to_owned)
-        .with_context(|| format!("{name} in {info}"))
-}
-
 fn an_idle_encrypted_connection_needs_little_memory(setup: &Setup) -> Result<()> {
     const CLIENTS: usize = 200;
     let tls = Encrypted::start(setup, |launch| launch)?;
@@ -363,15 +346,15 @@ fn an_idle_encrypted_connection_needs_little_memory(setup: &Setup) -> Result<()>
     };
     // The first ones also pay for tables and buffers that all share.
     let warm: Vec<Client> = (0..20).map(connect).collect::<Result<_>>()?;
-    let before: usize = field(&mut control, "used_memory")?.parse()?;
+    let before: usize = control.info()?.parse("used_memory")?;
     let clients: Vec<Client> = (0..CLIENTS).map(connect).collect::<Result<_>>()?;
     let each = until("the memory of idle connections to be returned", || {
-        let now: usize = field(&mut control, "used_memory")?.parse()?;
+        let now: usize = control.info()?.parse("used_memory")?;
         let each = now.saturating_sub(before) / CLIENTS;
         Ok((each <= IDLE_BYTES_MAX).then_some(each))
     });
     if each.is_err() {
-        let now: usize = field(&mut control, "used_memory")?.parse()?;
+        let now: usize = control.info()?.parse("used_memory")?;
         bail!(
             "an idle connection needs {} bytes",
             (now - before) / CLIENTS

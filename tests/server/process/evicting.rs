@@ -18,12 +18,7 @@ const LARGEST: i64 = 300_000;
 const BATCH: usize = 200;
 
 fn info(client: &mut Client, section: &str, name: &str) -> Result<i64> {
-    let text = client.call(&["INFO", section])?.text();
-    let value = text
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        .with_context(|| format!("{name} in INFO"))?;
-    Ok(value.trim().parse()?)
+    client.info_of(section)?.parse(name)
 }
 
 /// The bytes that count for the limit.
@@ -223,18 +218,16 @@ const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The number of keys that a policy may evict.
 fn evictable_keys(client: &mut Client, policy: &str) -> Result<i64> {
-    let keyspace = client.say("INFO keyspace")?.text();
+    let keyspace = client.info_of("keyspace")?;
     let name = match policy {
         "noeviction" => return Ok(0),
-        _ if policy.starts_with("volatile") => "expires=",
-        _ => "keys=",
+        _ if policy.starts_with("volatile") => "expires",
+        _ => "keys",
     };
-    let counts = keyspace.lines().filter_map(|line| {
-        let fields = line.split_once(':')?.1;
-        let value = fields.split(',').find_map(|one| one.strip_prefix(name))?;
-        value.parse::<i64>().ok()
-    });
-    Ok(counts.sum())
+    keyspace
+        .fields()
+        .map(|(db, _)| keyspace.record(db)?.parse::<i64>(name))
+        .sum()
 }
 
 /// Sets a limit far below what the server itself needs, and then the normal one again.

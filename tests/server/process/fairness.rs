@@ -1,7 +1,6 @@
 //! The scheduling contract, as the clients of a real server see it.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::{Setup, each_poller};
 
 /// `eventloop_cycles` counts the chances that other clients have had.
@@ -12,10 +11,10 @@ fn a_long_pipeline_is_spread_over_many_iterations(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     let pipeline = b"*2\r\n$4\r\nINCR\r\n$19\r\nvisits:2027-01-01:7\r\n".repeat(COMMANDS);
 
-    let before: usize = field(&mut client, "eventloop_cycles")?.parse()?;
+    let before: usize = client.info()?.parse("eventloop_cycles")?;
     client.send_raw(&pipeline)?;
     client.read_many(COMMANDS)?;
-    let after: usize = field(&mut client, "eventloop_cycles")?.parse()?;
+    let after: usize = client.info()?.parse("eventloop_cycles")?;
 
     let iterations = after - before;
     ensure!(
@@ -48,7 +47,7 @@ fn each_feature_of_io_uring_can_be_turned_off() -> Result<()> {
             client.expect("PING", "+PONG\r\n")?;
         }
         if let Some(counter) = counter {
-            let count: u64 = field(&mut client, counter)?.parse()?;
+            let count = client.info()?.number(counter)?;
             ensure!(
                 count >= 2 * REQUESTS,
                 "{directive} no: {counter} is {count}"

@@ -2,7 +2,7 @@
 
 use crate::monitoring::{Visitor, start};
 use anyhow::{Result, ensure};
-use dovetail_tests::{Client, Setup, one_poller, until};
+use dovetail_tests::{Client, Setup, one_poller};
 
 one_poller! {
     info_shows_the_indexes_that_the_user_may_read,
@@ -20,13 +20,6 @@ fn ensure_all(text: &str, parts: &[&str]) -> Result<()> {
         ensure!(text.contains(part), "{part} is not in:\n{text}");
     }
     Ok(())
-}
-
-fn await_condition(client: &mut Client, name: &str, holds: bool) -> Result<()> {
-    until(&format!("the condition {name} is {holds}"), || {
-        let conditions = client.say("INFO conditions")?.text();
-        Ok((conditions.contains(&format!("\n{name}:")) == holds).then_some(()))
-    })
 }
 
 /// Creates two indexes. `a,b` has two documents, three queries and a query error. `secret` has a failure.
@@ -97,7 +90,7 @@ fn http_clients_see_names_only_if_allowed_and_never_values(setup: &Setup) -> Res
     let (server, port) = start(&setup.launch())?;
     let mut client = server.client()?;
     use_indexes(&mut client)?;
-    await_condition(&mut client, "index-failures", true)?;
+    client.await_condition("index-failures", true)?;
     let mut visitor = Visitor::connect(port)?;
     let mut documents =
         || anyhow::Ok(visitor.get("/metrics")?.1 + &visitor.get("/overview.json")?.1);
@@ -157,7 +150,7 @@ fn an_index_that_waits_for_memory_raises_an_alert(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     exceed_memory(&mut client, "noeviction")?;
     client.expect("DEBUG RELOAD", OK)?;
-    await_condition(&mut client, "index-waits-for-memory", true)?;
+    client.await_condition("index-waits-for-memory", true)?;
     let info = client.say("INFO search")?.text();
     ensure_all(
         &info,
@@ -168,14 +161,14 @@ fn an_index_that_waits_for_memory_raises_an_alert(setup: &Setup) -> Result<()> {
     )?;
     ensure!(!info.contains("progress_percent=100"), "{info}");
     client.expect("CONFIG SET maxmemory 0", OK)?;
-    await_condition(&mut client, "index-waits-for-memory", false)
+    client.await_condition("index-waits-for-memory", false)
 }
 
 fn memory_beyond_the_limit_raises_an_alert_under_any_policy(setup: &Setup) -> Result<()> {
     let server = setup.launch().without("tiered-store").start()?;
     let mut client = server.client()?;
     exceed_memory(&mut client, "volatile-lru")?;
-    await_condition(&mut client, "memory-exceeded", true)?;
+    client.await_condition("memory-exceeded", true)?;
     client.expect("CONFIG SET maxmemory 1gb", OK)?;
-    await_condition(&mut client, "memory-exceeded", false)
+    client.await_condition("memory-exceeded", false)
 }

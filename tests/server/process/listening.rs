@@ -106,12 +106,10 @@ fn a_config_set_that_fails_changes_nothing(setup: &Setup) -> Result<()> {
     let refused = client.say(&set)?.text();
     ensure!(refused.contains("argument 'port'"), "{refused}");
     await_no_child(&mut client)?;
-    let info = client.say("INFO persistence")?.text();
-    ensure!(info.contains("aof_enabled:1"), "{info}");
-    ensure!(
-        info.contains("aof_rewrites:1\r"),
-        "the AOF has begun twice: {info}"
-    );
+    let info = client.info()?;
+    info.expect("aof_enabled", "1")?;
+    info.expect("aof_rewrites", "1")
+        .context("the AOF must begin only once")?;
     Ok(())
 }
 

@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{contents, ensure_same, field};
+use dovetail_tests::durable::{contents, ensure_same};
 use dovetail_tests::oracle::redis7;
 use dovetail_tests::setup::usable_pollers;
-use dovetail_tests::{Client, Server, Setup, Value, each_poller, uninterrupted, until};
+use dovetail_tests::{Client, Server, Setup, Value, each_poller, uninterrupted};
 
 const READING: &str = "-IOERR error or timeout reading to target instance\r\n";
 const WRITING: &str = "-IOERR error or timeout writing to target instance\r\n";
@@ -204,11 +204,11 @@ fn migrate_gives_up_on_misbehaving_targets(setup: &Setup) -> Result<()> {
     done(player)?;
     client.expect("SET b 3", "+OK\r\n")?;
     ensure!(
-        field(&mut client, "blocked_clients")? == "0",
+        client.info()?.number("blocked_clients")? == 0,
         "no client waits"
     );
     ensure!(
-        field(&mut client, "connected_clients")? == "1",
+        client.info()?.number("connected_clients")? == 1,
         "others are no clients"
     );
     server.assert_alive()
@@ -228,13 +228,9 @@ fn writes_of_other_clients_wait_for_migrate(setup: &Setup) -> Result<()> {
         read_to_end(&mut line)
     })?;
     client.send(&["MIGRATE", "127.0.0.1", &port.to_string(), "a", "0", "20000"])?;
-    until("MIGRATE waits", || {
-        Ok((field(&mut reader, "blocked_clients")? == "1").then_some(()))
-    })?;
+    reader.await_field("blocked_clients", "1")?;
     writer.send(&["SET", "a", "new"])?;
-    until("the writer waits", || {
-        Ok((field(&mut reader, "blocked_clients")? == "2").then_some(()))
-    })?;
+    reader.await_field("blocked_clients", "2")?;
     reader.expect("MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n2\r\n")?;
     tell.send(())?;
     ensure!(client.read()?.encode() == b"+OK\r\n", "MIGRATE");
@@ -262,9 +258,7 @@ fn migrate_survives_a_switch_of_the_poller(setup: &Setup) -> Result<()> {
             read_to_end(&mut line)
         })?;
         client.send(&["MIGRATE", "127.0.0.1", &port.to_string(), "a", "0", "20000"])?;
-        until("MIGRATE waits", || {
-            Ok((field(&mut operator, "blocked_clients")? == "1").then_some(()))
-        })?;
+        operator.await_field("blocked_clients", "1")?;
         operator.expect(&format!("CONFIG SET poller {poller}"), "+OK\r\n")?;
         operator.expect("PING", "+PONG\r\n")?;
         tell.send(())?;

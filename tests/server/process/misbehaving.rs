@@ -2,16 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::value::request;
-use dovetail_tests::{Client, Server, Setup, each_poller, until};
-
-fn number(client: &mut Client, section: &str, name: &str) -> Result<u64> {
-    let info = client.say(&format!("INFO {section}"))?.text();
-    let prefix = format!("{name}:");
-    let value = info.lines().find_map(|line| line.strip_prefix(&prefix));
-    Ok(value
-        .with_context(|| format!("INFO has no {name}"))?
-        .parse()?)
-}
+use dovetail_tests::{Server, Setup, each_poller, until};
 
 fn disconnected_clients_leave_nothing_behind(setup: &Setup) -> Result<()> {
     let mut server = setup.start()?;
@@ -58,7 +49,7 @@ fn clients_disconnected_with_unread_replies_leave_nothing_behind(setup: &Setup) 
     until("the memory of the clients is released", || {
         observer.await_clients(1)?;
         let is_quiet = observer.say("PUBSUB CHANNELS")?.encode() == b"*0\r\n";
-        let blocked = number(&mut observer, "clients", "blocked_clients")?;
+        let blocked = observer.info_of("clients")?.number("blocked_clients")?;
         Ok((is_quiet && blocked == 0).then_some(()))
     })?;
     server.assert_alive()
@@ -69,7 +60,7 @@ fn a_client_that_never_reads_does_not_slow_others_down(setup: &Setup) -> Result<
     let mut observer = server.client()?;
     let stored = observer.call(&["SET", "big", &"x".repeat(1_000_000)])?;
     ensure!(!stored.is_error(), "{stored}");
-    let before = number(&mut observer, "memory", "used_memory")?;
+    let before = observer.info_of("memory")?.number("used_memory")?;
     let mut deaf = server.client()?;
     deaf.expect("CLIENT SETNAME deaf", "+OK\r\n")?;
     deaf.send_raw(&request(&["GET", "big"]).repeat(50))?;
@@ -98,7 +89,7 @@ fn a_client_that_never_reads_does_not_slow_others_down(setup: &Setup) -> Result<
     }
     deaf.expect("PING", "+PONG\r\n")?;
     until("the memory is released", || {
-        let now = number(&mut observer, "memory", "used_memory")?;
+        let now = observer.info_of("memory")?.number("used_memory")?;
         Ok((now < before + 4_000_000).then_some(()))
     })
 }

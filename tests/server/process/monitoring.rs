@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::durable::{field, start_in_dir, stop};
+use dovetail_tests::durable::{start_in_dir, stop};
 use dovetail_tests::process::{Launch, Server, free_port};
 use dovetail_tests::setup::{by_depth, usable_pollers};
 use dovetail_tests::{Client, Setup, each_poller, until};
@@ -346,18 +346,16 @@ fn the_last_backup_is_shown_also_after_a_restart(setup: &Setup) -> Result<()> {
     ensure!(client.say("HOTBACKUP first")?.is_error());
     let server = start_in_dir(&launch, stop(server)?)?;
     let mut client = server.client()?;
-    ensure!(field(&mut client, "hotbackup_last_time")? == time.to_string());
-    ensure!(field(&mut client, "hotbackup_last_size")? == bytes.to_string());
+    ensure!(client.info()?.text("hotbackup_last_time")? == time.to_string());
+    ensure!(client.info()?.text("hotbackup_last_size")? == bytes.to_string());
     Ok(())
 }
 
 fn each_figure_of_a_cluster_has_a_metric(setup: &Setup) -> Result<()> {
     let (server, port) = start(&setup.launch().option("cluster-enabled", "yes"))?;
-    let info = server.client()?.say("CLUSTER INFO")?.text();
+    let info = server.client()?.cluster_info()?;
     let metrics = Visitor::connect(port)?.get("/metrics")?.1;
-    let fields = info
-        .lines()
-        .filter_map(|line| Some(line.split_once(':')?.0));
+    let fields = info.fields().map(|(name, _)| name);
     // The exporter has other names for the numbers of messages.
     let fields = fields.filter(|it| it.starts_with("cluster_") && !it.contains("_messages_"));
     let fields: Vec<_> = fields.collect();

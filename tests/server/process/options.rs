@@ -340,12 +340,7 @@ fn poller_auto_logs_the_chosen_poller(setup: &Setup) -> Result<()> {
     }
     let server = setup.launch().option("poller", "auto").start()?;
     let mut client = server.client()?;
-    let info = client.say("INFO server")?.text();
-    let chosen = info
-        .lines()
-        .find_map(|line| line.strip_prefix("multiplexing_api:"))
-        .context("INFO has multiplexing_api")?
-        .to_owned();
+    let chosen = client.info()?.text("multiplexing_api")?.to_owned();
     ensure!(
         ["select", "poll", "epoll", "io_uring"].contains(&chosen.as_str()),
         "{chosen:?}"

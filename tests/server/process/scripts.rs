@@ -1,7 +1,6 @@
 //! Slow scripts, and scripts while memory is full or writes are paused, when their declared flags matter.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Server, Setup, each_poller, one_poller, until};
 
 const BUSY: &str = "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN \
@@ -175,22 +174,15 @@ fn evaluates(client: &mut Client, suffix: &str, source: &str, expected: &str) ->
 
 /// The numbers of calls, rejected calls and failed calls of a command.
 fn calls(client: &mut Client, command: &str) -> Result<[u64; 3]> {
-    let stats = client.say("INFO commandstats")?.text();
-    let prefix = format!("cmdstat_{command}:");
-    let Some(line) = stats.lines().find_map(|line| line.strip_prefix(&prefix)) else {
+    let Ok(stats) = client.info()?.record(&format!("cmdstat_{command}")) else {
+        // The server lists only the commands that it has received.
         return Ok([0; 3]);
     };
-    let mut counts = [0; 3];
-    for (count, name) in counts
-        .iter_mut()
-        .zip(["calls", "rejected_calls", "failed_calls"])
-    {
-        let value = line
-            .split(',')
-            .find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
-        *count = value.context("a field")?.parse()?;
-    }
-    Ok(counts)
+    Ok([
+        stats.number("calls")?,
+        stats.number("rejected_calls")?,
+        stats.number("failed_calls")?,
+    ])
 }
 
 fn with_full_memory_the_flags_of_a_script_decide(setup: &Setup) -> Result<()> {
@@ -257,9 +249,12 @@ fn rejected_and_failed_calls_of_scripts_are_counted(setup: &Setup) -> Result<()>
         client.call(&["EVAL", source, "0"])?;
         let counted = (calls(&mut client, "eval")?, calls(&mut client, "set")?);
         ensure!(counted == (eval, set), "{source:?}: {counted:?}");
-        let errors = client.say("INFO errorstats")?.text();
-        let counted = errors.contains(&format!("errorstat_OOM:count={ooms}\r\n"));
-        ensure!(counted == (ooms > 0), "{source:?}: {errors}");
+        let errors = client.info_of("errorstats")?;
+        let expected = (ooms > 0).then(|| format!("count={ooms}"));
+        ensure!(
+            errors.get("errorstat_OOM") == expected.as_deref(),
+            "{source:?}: {errors}"
+        );
     }
     Ok(())
 }
@@ -299,10 +294,7 @@ fn client_pause_write_does_not_delay_scripts_without_writes(setup: &Setup) -> Re
         other.expect("CLIENT PAUSE 60000 WRITE", "+OK\r\n")?;
         client.send(&[command, source, "0"])?;
         if waits {
-            until("the client is blocked", || {
-                let clients = other.say("INFO clients")?.text();
-                Ok(clients.contains("blocked_clients:1\r\n").then_some(()))
-            })?;
+            other.await_field("blocked_clients", "1")?;
             other.expect("CLIENT UNPAUSE", "+OK\r\n")?;
         }
         ensure!(client.read()?.integer() == Some(0), "{command} {source:?}");
@@ -318,7 +310,7 @@ fn fill_cache(client: &mut Client, count: usize) -> Result<()> {
     client.call(&["EVAL", fill, "0", &count.to_string()])?;
     client.expect("SCRIPT FLUSH", "+OK\r\n")?;
 
-    let used: u64 = field(client, "used_memory")?.parse()?;
+    let used = client.info()?.number("used_memory")?;
     let limit = format!("CONFIG SET maxmemory {}", used + 500_000);
     client.expect(&limit, "+OK\r\n")
 }

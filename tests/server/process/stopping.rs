@@ -121,9 +121,8 @@ fn a_signal_waits_while_periodic_work_is_paused(setup: &Setup) -> Result<()> {
         client.expect("SET k v", "+OK\r\n")?;
     }
     server.signal("TERM")?;
-    until("the signal has arrived", || {
-        let info = client.say("INFO server")?.text();
-        Ok(info.contains("shutdown_in_milliseconds").then_some(()))
+    client.await_info("the signal has arrived", |info| {
+        Ok(info.get("shutdown_in_milliseconds").is_some())
     })?;
     client.send(&["DEBUG", "PAUSE-CRON", "0"])?;
     ensure!(server.wait_exit()? == 0);
@@ -149,21 +148,17 @@ fn the_server_starts_again_by_itself(setup: &Setup) -> Result<()> {
         let server = launch.start().context(how)?;
         let mut client = server.client()?;
         client.expect("SET k v", "+OK\r\n")?;
-        let before = client.say("INFO server")?.text();
+        let before = client.info()?;
         client.send(&how.split(' ').collect::<Vec<_>>())?;
         ensure!(client.read_to_close()?.is_empty(), "{how} has no reply");
         let mut client = until("the server accepts clients again", || {
             Ok(server.client().ok())
         })?;
         client.expect("GET k", left).context(how)?;
-        let after = client.say("INFO server")?.text();
-        let line = |text: &str, name: &str| {
-            let found = text.lines().find(|line| line.starts_with(name));
-            found.map(str::to_owned)
-        };
-        ensure!(line(&before, "run_id:") != line(&after, "run_id:"), "{how}");
+        let after = client.info()?;
+        ensure!(before.text("run_id")? != after.text("run_id")?, "{how}");
         ensure!(
-            line(&before, "process_id:") == line(&after, "process_id:"),
+            before.text("process_id")? == after.text("process_id")?,
             "{how}"
         );
     }

@@ -214,13 +214,7 @@ pub(crate) fn await_progress(load: &Load) -> Result<()> {
 
 pub(crate) fn switch(control: &mut Client, poller: &str) -> Result<()> {
     control.expect(&format!("CONFIG SET poller {poller}"), "+OK\r\n")?;
-    let info = control.say("INFO server")?.text();
-    let api = format!("multiplexing_api:{poller}\r\n");
-    ensure!(
-        info.contains(&api),
-        "INFO doesn't say {poller} after the switch"
-    );
-    Ok(())
+    control.info()?.expect("multiplexing_api", poller)
 }
 
 /// Switches through all pollers many times, with clients in every state of a connection.
@@ -287,12 +281,12 @@ fn threads_come_and_go_under_load(setup: &Setup) -> Result<()> {
                     format!("CONFIG SET io-threads {threads} io-threads-always-active {always}");
                 control.expect(&command, "+OK\r\n")?;
                 if always == "yes" {
-                    until("the threads work", || {
-                        let info = control.say("INFO server threads")?.text();
-                        let last = threads.parse::<u32>()? - 1;
-                        let are_named = info.contains(&format!("io_thread_{last}:clients="));
-                        let are_active = info.contains("io_threads_active:1\r\n");
-                        Ok((are_active && are_named).then_some(()))
+                    let last = format!("io_thread_{}", threads.parse::<u32>()? - 1);
+                    control.await_info("the threads work", |info| {
+                        let is_named = info
+                            .record(&last)
+                            .is_ok_and(|thread| thread.get("clients").is_some());
+                        Ok(is_named && info.number("io_threads_active")? == 1)
                     })?;
                 }
             }
@@ -302,8 +296,7 @@ fn threads_come_and_go_under_load(setup: &Setup) -> Result<()> {
         }
         await_progress(load)
     })?;
-    let info = control.say("INFO server")?.text();
-    ensure!(info.contains("io_threads_active:0\r\n"), "{info}");
+    control.info()?.expect("io_threads_active", "0")?;
     server.assert_alive()
 }
 
@@ -329,9 +322,8 @@ fn threads_start_under_load_and_end_after_it(setup: &Setup) -> Result<()> {
             }
             anyhow::Ok(flood)
         });
-        let started = until("a thread has received something", || {
-            let info = control.say("INFO stats")?.text();
-            Ok((!info.contains("io_threaded_reads_processed:0\r\n")).then_some(()))
+        let started = control.await_info("a thread has received something", |info| {
+            Ok(info.number("io_threaded_reads_processed")? > 0)
         });
         is_over.store(true, Ordering::Relaxed);
         started?;
@@ -339,10 +331,7 @@ fn threads_start_under_load_and_end_after_it(setup: &Setup) -> Result<()> {
             .join()
             .map_err(|_| anyhow::anyhow!("the flood panicked"))?
     })?;
-    until("the event loop serves everybody", || {
-        let info = control.say("INFO server")?.text();
-        Ok(info.contains("io_threads_active:0\r\n").then_some(()))
-    })
+    control.await_field("io_threads_active", "0")
 }
 
 /// Switches from each poller to every other one.
@@ -385,12 +374,7 @@ fn a_failed_switch_changes_nothing(setup: &Setup) -> Result<()> {
         ensure!(reply.is_error(), "poller {name:?}: {reply}");
     }
     control.expect("PING", "+PONG\r\n")?;
-    let info = control.say("INFO server")?.text();
-    ensure!(
-        info.contains(&format!("multiplexing_api:{poller}\r\n")),
-        "{info}"
-    );
-    Ok(())
+    control.info()?.expect("multiplexing_api", poller)
 }
 
 /// Sends several switches at once. The last one wins, even if it names the current poller.
@@ -407,9 +391,10 @@ fn the_last_of_several_switches_in_one_iteration_counts(setup: &Setup) -> Result
         for reply in control.read_many(2)? {
             ensure!(reply == Value::ok(), "{reply}");
         }
-        let info = control.say("INFO server")?.text();
-        let api = format!("multiplexing_api:{poller}\r\n");
-        ensure!(info.contains(&api), "by way of {other}: {info}");
+        control
+            .info()?
+            .expect("multiplexing_api", poller)
+            .with_context(|| format!("by way of {other}"))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_server::{ErrorKind, Fault, TestServer};
-use dovetail_tests::durable::{await_field, field, send_signal};
+use dovetail_tests::durable::send_signal;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Address, Client, Setup, each_poller, until};
 use std::fs::File;
@@ -101,7 +101,7 @@ fn a_busy_test_server_ends_with_its_input_and_leaves_nothing(setup: &Setup) -> R
         let mut server = Process::start(setup, options)?;
         let mut client = server.client()?;
         let port = server.reported("port")?.to_string();
-        ensure!(field(&mut client, "tcp_port")? == port);
+        ensure!(client.info()?.text("tcp_port")? == port);
         if options.is_empty() {
             client.expect("SAVE", OK)?;
             start_endless_script(&server, &mut client)?;
@@ -252,8 +252,8 @@ fn a_test_server_takes_only_harmless_directives_from_production(setup: &Setup) -
         client.expect("CLUSTER SAVECONFIG", OK)?;
         client.expect("CONFIG REWRITE", OK)?;
         ensure!(client.say("ACL SAVE")?.is_error());
-        ensure!(field(&mut client, "role")? == "master");
-        ensure!(field(&mut client, "configured_hz")? == "20");
+        client.info()?.expect("role", "master")?;
+        ensure!(client.info()?.number("configured_hz")? == 20);
         let log = std::fs::read_to_string(log)?;
         let dropped = "dropped these: dir, unixsocket, cluster-config-file, tiered-dir, aclfile, slaveof, cdc-url.";
         ensure!(log.contains(dropped), "{log}");
@@ -312,7 +312,7 @@ fn the_clock_refuses_to_overflow(setup: &Setup) -> Result<()> {
     let mut control = server.client()?;
     let mut worker = server.client()?;
     worker.send(&["BLPOP", "jobs", "0"])?;
-    await_field(&mut control, "blocked_clients", "1")?;
+    control.await_field("blocked_clients", "1")?;
 
     control.expect("TEST.CLOCK SET 253402300799999", OK)?;
     until("the running clock has passed its limit", || {
@@ -327,7 +327,7 @@ fn the_clock_refuses_to_overflow(setup: &Setup) -> Result<()> {
     }
     ensure!(control.say("TEST.CLOCK FREEZE")?.text().contains("years"));
     control.expect("TEST.CLOCK RESET", OK)?;
-    ensure!(field(&mut control, "blocked_clients")? == "1");
+    ensure!(control.info()?.number("blocked_clients")? == 1);
     Ok(())
 }
 
@@ -352,12 +352,12 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
         client.send(&line.split(' ').collect::<Vec<_>>())?;
         blocked.push(client);
     }
-    await_field(&mut control, "blocked_clients", "3")?;
+    control.await_field("blocked_clients", "3")?;
 
     // A timeout ends in real time although the clock is frozen. The entry does not become idle meanwhile.
     control.expect("BLPOP list 0.01", "*-1\r\n")?;
     control.expect("TEST.CLOCK ADVANCE 1", OK)?;
-    ensure!(field(&mut control, "blocked_clients")? == "3");
+    ensure!(control.info()?.number("blocked_clients")? == 3);
 
     control.send_raw(b"TEST.CLOCK ADVANCE 3600000\r\nINFO clients\r\nCLIENT LIST\r\n")?;
     let replies = control.read_many(3)?;
@@ -372,9 +372,9 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
 
     // Only ADVANCE skips a wait. A new date does not.
     blocked[0].send(&["BLPOP", "list", "3600"])?;
-    await_field(&mut control, "blocked_clients", "1")?;
+    control.await_field("blocked_clients", "1")?;
     control.expect("TEST.CLOCK SET 1000000000000", OK)?;
-    ensure!(field(&mut control, "blocked_clients")? == "1");
+    ensure!(control.info()?.number("blocked_clients")? == 1);
     Ok(())
 }
 
@@ -397,7 +397,7 @@ fn faults_keep_the_order_of_a_pipeline(setup: &Setup) -> Result<()> {
     control.expect("TEST.FAULT LOSE-REPLY COMMAND blpop", OK)?;
     let mut worker = server.client()?;
     worker.send_raw(b"BLPOP jobs 0\r\nSET behind 1\r\n")?;
-    await_field(&mut control, "blocked_clients", "1")?;
+    control.await_field("blocked_clients", "1")?;
     control.say("RPUSH jobs one")?;
     ensure!(worker.read_to_close()?.is_empty());
     control.expect("EXISTS jobs behind", ":0\r\n")?;
@@ -502,7 +502,7 @@ fn a_reset_keeps_the_connections_that_do_not_depend_on_the_data(setup: &Setup) -
     worker.send_raw(b"BLPOP jobs 0\r\n")?;
     let mut pipelining = server.client()?;
     pipelining.send_raw(b"BLPOP jobs 0\r\nSET leaked 1\r\n")?;
-    await_field(&mut control, "blocked_clients", "2")?;
+    control.await_field("blocked_clients", "2")?;
 
     let mut closed = vec![pipelining];
     for line in ["MULTI", "WATCH key", "CLIENT TRACKING ON", "AUTH ann any"] {
@@ -573,7 +573,7 @@ fn an_outage_fails_every_request_and_keeps_the_data(setup: &Setup) -> Result<()>
     subscriber.say("SUBSCRIBE news")?;
     let mut worker = server.client()?;
     worker.send(&["BLPOP", "jobs", "0"])?;
-    await_field(&mut control, "blocked_clients", "1")?;
+    control.await_field("blocked_clients", "1")?;
 
     control.expect("TEST.FAULT OUTAGE ON", OK)?;
     ensure!(subscriber.read().is_err() && worker.read().is_err());
@@ -596,7 +596,7 @@ fn replication_keeps_real_time(setup: &Setup) -> Result<()> {
 
     let replica = Process::start(setup, &["--replicaof", "127.0.0.1", &port])?;
     let mut reader = replica.client()?;
-    await_field(&mut reader, "master_link_status", "up")?;
+    reader.await_field("master_link_status", "up")?;
 
     writer.expect("SET short 1 EX 60", OK)?;
     writer.expect("SET long 1", OK)?;
@@ -604,9 +604,9 @@ fn replication_keeps_real_time(setup: &Setup) -> Result<()> {
         client.expect("TEST.CLOCK ADVANCE 86400000", OK)?;
         ensure!(client.say("TEST.RESET")?.is_error());
     }
-    await_field(&mut reader, "db0", "keys=1,expires=0,avg_ttl=0,subexpiry=0")?;
-    ensure!(field(&mut writer, "sync_full")? == "1");
-    ensure!(field(&mut writer, "sync_partial_ok")? == "0");
+    reader.await_field("db0", "keys=1,expires=0,avg_ttl=0,subexpiry=0")?;
+    ensure!(writer.info()?.number("sync_full")? == 1);
+    ensure!(writer.info()?.number("sync_partial_ok")? == 0);
     Ok(())
 }
 

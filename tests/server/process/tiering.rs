@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, field, start_in_dir};
+use dovetail_tests::durable::start_in_dir;
 use dovetail_tests::process::Launch;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
@@ -31,22 +31,21 @@ fn overfill(client: &mut Client) -> Result<()> {
         let reply = client.call(&["SET", &format!("key:{index}"), &value])?;
         ensure!(!reply.is_error(), "{reply}");
     }
-    await_field(client, "tiered_pending_stash_bytes", "0")
+    client.await_field("tiered_pending_stash_bytes", "0")
 }
 
 fn number(client: &mut Client, name: &str) -> Result<usize> {
-    let text = field(client, name)?;
-    text.parse().with_context(|| format!("{name}:{text}"))
+    client.info()?.parse(name)
 }
 
 /// Waits until these are all conditions that concern tiering or memory.
 fn await_conditions(client: &mut Client, names: &[&str]) -> Result<()> {
     let mut text = String::new();
     let found = until(&format!("the conditions {names:?}"), || {
-        text = client.say("INFO conditions")?.text();
-        let present = text.lines().filter_map(|line| line.split_once(':'));
+        let conditions = client.info_of("conditions")?;
+        text = conditions.to_string();
         // The disk and the processors of a busy test machine may be slow.
-        let present = present.map(|(name, _)| name).filter(|name| {
+        let present = conditions.fields().map(|(name, _)| name).filter(|name| {
             name.starts_with("tiered-") && !matches!(*name, "tiered-slow" | "tiered-blocking")
                 || *name == "memory-full"
         });
@@ -86,7 +85,7 @@ fn info_counts_hits_misses_and_waits_until_a_reset(setup: &Setup) -> Result<()> 
     client.expect("CONFIG SET maxmemory 1gb", "+OK\r\n")?;
     let cold = number(client, "tiered_entries")?;
     ensure!(cold > 10 && cold + number(client, "tiered_hot_entries")? == VALUES);
-    await_field(client, "tiered_pending_stash_bytes", "0")?;
+    client.await_field("tiered_pending_stash_bytes", "0")?;
     client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
     client.say("GET key:0")?;
     client.say("GET key:0")?;
@@ -174,7 +173,7 @@ fn memory_commands_describe_cold_values_without_fetching_them(setup: &Setup) -> 
         let pair = stats.chunks(2).find(|pair| pair[0].text() == name);
         let metric = pair.and_then(|pair| pair[1].integer()).context(name)?;
         ensure!(
-            metric > 0 && metric.to_string() == field(client, in_info)?,
+            metric > 0 && metric == client.info()?.parse::<i64>(in_info)?,
             "{name}"
         );
     }
@@ -291,7 +290,7 @@ fn full_memory_is_a_condition_only_when_the_store_is_full_too(setup: &Setup) -> 
     overfill(client)?;
     client.expect("CONFIG SET tiered-max-disk 2mb", "+OK\r\n")?;
     await_conditions(client, &["tiered-full"])?;
-    ensure!(field(client, "tiered_state")? == "full");
+    client.info()?.expect("tiered_state", "full")?;
     client.expect("CONFIG SET tiered-max-disk 0", "+OK\r\n")?;
     await_conditions(client, &[])
 }

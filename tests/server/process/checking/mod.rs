@@ -143,13 +143,11 @@ fn with_log() -> Result<(Server, PathBuf)> {
         &mut client,
         &["SET base 1", "RPUSH list a b c", "BGREWRITEAOF"],
     )?;
-    until("the end of the rewrite", || {
-        let info = client.say("INFO persistence")?.text();
-        let is_over = info.contains("aof_rewrite_in_progress:0")
-            && info.contains("aof_rewrite_scheduled:0")
-            && info.contains("aof_base_size:")
-            && !info.contains("aof_rewrites:0");
-        Ok(is_over.then_some(()))
+    client.await_info("the end of the rewrite", |info| {
+        Ok(info.number("aof_rewrite_in_progress")? == 0
+            && info.number("aof_rewrite_scheduled")? == 0
+            && info.get("aof_base_size").is_some()
+            && info.number("aof_rewrites")? > 0)
     })?;
     send(
         &mut client,

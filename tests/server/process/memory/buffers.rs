@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::process::free_port;
-use dovetail_tests::{Address, Client, Launch, Setup, each_poller, one_poller, until};
+use dovetail_tests::{Address, Client, Info, Launch, Setup, each_poller, one_poller, until};
 
 use super::{KB, MB};
 
@@ -73,21 +73,12 @@ const STALLS: &[Stall] = &[
     },
 ];
 
-/// The reply to INFO.
-struct Info(String);
+fn memory(client: &mut Client) -> Result<Info> {
+    client.info_of("memory stats")
+}
 
-impl Info {
-    fn of(client: &mut Client) -> Result<Self> {
-        Ok(Self(client.say("INFO memory stats")?.text()))
-    }
-
-    /// The sum of the fields whose lines begin with `prefix`.
-    fn sum(&self, prefix: &str) -> i64 {
-        let lines = self.0.lines().filter(|line| line.starts_with(prefix));
-        lines
-            .filter_map(|line| line.split_once(':')?.1.parse::<i64>().ok())
-            .sum()
-    }
+fn growth(before: &Info, after: &Info, name: &str) -> Result<i64> {
+    Ok(after.parse::<i64>(name)? - before.parse::<i64>(name)?)
 }
 
 /// Fills the cache, and returns the number of its keys.
@@ -99,7 +90,7 @@ fn fill(client: &mut Client) -> Result<i64> {
     ))?;
 
     ensure!(
-        Info::of(client)?.sum("evicted_keys:") > 0,
+        memory(client)?.parse::<i64>("evicted_keys")? > 0,
         "the cache is not full"
     );
     client.say("DBSIZE")?.integer().context("DBSIZE")
@@ -124,7 +115,7 @@ fn check(setup: &Setup, stall: &Stall) -> Result<()> {
 
     let value = "v".repeat(stall.bytes);
     let writes = vec![[stall.write, &[&value]].concat(); READER.bytes / stall.bytes];
-    let before = Info::of(&mut writer)?;
+    let before = memory(&mut writer)?;
     let after = loop {
         writer.pipeline(&writes)?;
         if let Some(edit) = stall.edit {
@@ -136,23 +127,22 @@ fn check(setup: &Setup, stall: &Stall) -> Result<()> {
                 .try_for_each(|reader| reader.send(read))?;
         }
 
-        let info = Info::of(&mut writer)?;
-        let growth = |prefix| info.sum(prefix) - before.sum(prefix);
-        let evicted = growth("evicted_keys:");
+        let info = memory(&mut writer)?;
+        let growth = |name| growth(&before, &info, name);
+        let evicted = growth("evicted_keys")?;
         ensure!(evicted < keys / 10, "{evicted} of {keys} keys were evicted");
-        if growth("used_memory:").min(growth("mem_clients_normal:")) > GROWTH {
+        if growth("used_memory")?.min(growth("mem_clients_normal")?) > GROWTH {
             break info;
         }
     };
 
-    let used = after.sum("used_memory:");
-    let growth = |prefix| after.sum(prefix) - before.sum(prefix);
-    for error in [growth("mem_for_data:"), after.sum("mem_for_") - used] {
-        ensure!(
-            error.abs() < used / 20,
-            "INFO is off by {error}: {}",
-            after.0
-        );
+    let used: i64 = after.parse("used_memory")?;
+    let mut accounted = 0;
+    for (_, bytes) in after.with_prefix("mem_for_") {
+        accounted += bytes.parse::<i64>()?;
+    }
+    for error in [growth(&before, &after, "mem_for_data")?, accounted - used] {
+        ensure!(error.abs() < used / 20, "INFO is off by {error}: {after}");
     }
     Ok(())
 }
@@ -179,7 +169,7 @@ fn old_copies_and_queued_reads_evict_no_keys(setup: &Setup) -> Result<()> {
     reader.pipeline(&vec![vec!["GET", &key]; 100])?;
     client.expect("SET page x", "+OK\r\n")?;
 
-    let evicted = Info::of(&mut client)?.sum("evicted_keys:");
+    let evicted = memory(&mut client)?.parse::<i64>("evicted_keys")?;
     ensure!(evicted == 0, "{evicted} keys were evicted");
     Ok(())
 }
@@ -198,7 +188,7 @@ fn encrypted_output_does_not_count_as_data(setup: &Setup) -> Result<()> {
     );
     let mut observer = server.client()?;
     observer.call(&["SET", "k", &"v".repeat(1 << 20)])?;
-    let before = Info::of(&mut observer)?;
+    let before = memory(&mut observer)?;
 
     let mut readers = Vec::new();
     for _ in 0..READERS {
@@ -211,7 +201,7 @@ fn encrypted_output_does_not_count_as_data(setup: &Setup) -> Result<()> {
         Ok((clients.matches("cmd=mget").count() == readers.len()).then_some(()))
     })?;
 
-    let growth = Info::of(&mut observer)?.sum("mem_for_data:") - before.sum("mem_for_data:");
+    let growth = growth(&before, &memory(&mut observer)?, "mem_for_data")?;
     ensure!(
         growth < READERS * MB / 2,
         "the data have grown by {growth} bytes"
@@ -228,15 +218,15 @@ fn queued_replies_do_not_count_as_data(setup: &Setup) -> Result<()> {
     observer.call(&["SET", "k", &"v".repeat(300_000)])?;
     let mut reader = server.client()?;
     reader.say("GET k")?;
-    let before = Info::of(&mut observer)?;
+    let before = memory(&mut observer)?;
 
     reader.send_raw(&b"GET k\r\n".repeat(REQUESTS))?;
     until("all requests have run", || {
-        let hits = Info::of(&mut observer)?.sum("keyspace_hits:");
+        let hits = memory(&mut observer)?.parse::<i64>("keyspace_hits")?;
         Ok((hits > i64::try_from(REQUESTS)?).then_some(()))
     })?;
 
-    let growth = Info::of(&mut observer)?.sum("mem_for_data:") - before.sum("mem_for_data:");
+    let growth = growth(&before, &memory(&mut observer)?, "mem_for_data")?;
     ensure!(growth < 200 * KB, "the data have grown by {growth} bytes");
     Ok(())
 }
@@ -255,9 +245,9 @@ fn tls_sessions_do_not_count_as_data(setup: &Setup) -> Result<()> {
     let address = Address::Tls(socket, certificates.client(Some("client"))?);
     let mut observer = Client::connect(&address)?;
     // The first INFO allocates its statistics.
-    Info::of(&mut observer)?;
-    let before = Info::of(&mut observer)?;
-    let mut growth = |prefix| anyhow::Ok(Info::of(&mut observer)?.sum(prefix) - before.sum(prefix));
+    memory(&mut observer)?;
+    let before = memory(&mut observer)?;
+    let mut growth = |name| growth(&before, &memory(&mut observer)?, name);
 
     let mut idle = Vec::new();
     for _ in 0..CLIENTS {
@@ -265,7 +255,7 @@ fn tls_sessions_do_not_count_as_data(setup: &Setup) -> Result<()> {
         client.say("PING")?;
         idle.push(client);
     }
-    let each = growth("mem_for_data:")? / CLIENTS;
+    let each = growth("mem_for_data")? / CLIENTS;
     ensure!(
         each.abs() < 2 * KB,
         "an idle client counts as {each} bytes of data"
@@ -278,12 +268,12 @@ fn tls_sessions_do_not_count_as_data(setup: &Setup) -> Result<()> {
         strangers.push(stranger);
     }
     until("the records are charged", || {
-        Ok((growth("mem_for_clients:")? > CLIENTS * i64::from(SENT_BYTES)).then_some(()))
+        Ok((growth("mem_for_clients")? > CLIENTS * i64::from(SENT_BYTES)).then_some(()))
     })?;
 
     drop((idle, strangers));
     until("the charges end", || {
-        Ok((growth("mem_for_clients:")? < CLIENTS * KB).then_some(()))
+        Ok((growth("mem_for_clients")? < CLIENTS * KB).then_some(()))
     })
 }
 

@@ -53,7 +53,7 @@ fn pages_are_emptied(setup: &Setup, add: &str, remove: &str) -> Result<()> {
         .start()?;
     let mut client = server.client()?;
     // Only jemalloc can tell which blocks should move.
-    if !client.say("INFO memory")?.text().contains("jemalloc") {
+    if !client.info()?.text("mem_allocator")?.contains("jemalloc") {
         return Ok(());
     }
 

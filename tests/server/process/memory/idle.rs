@@ -5,7 +5,6 @@
 use super::{KB, MB, used_memory};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::certificates::Certificates;
-use dovetail_tests::durable::await_field;
 use dovetail_tests::process::{free_port, has_io_threads};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
@@ -226,7 +225,8 @@ fn crowd_reads(run: &mut Run) -> Result<()> {
         client.send_raw(b"GET k\r\nGET k\r\nGET k\r\n")?;
         crowd.push(client);
     }
-    await_field(&mut run.client, "blocked_clients", &CROWD.to_string())?;
+    run.client
+        .await_field("blocked_clients", &CROWD.to_string())?;
 
     run.client.say("RPUSH go now")?;
     for client in &mut crowd {
@@ -268,7 +268,8 @@ fn stalled_reader_leaves(run: &mut Run) -> Result<()> {
     run.client.call(&["SET", "k", &"v".repeat(300_000)])?;
     let mut reader = run.server.client()?;
     reader.send_raw(&b"GET k\r\n".repeat(REQUESTS))?;
-    await_field(&mut run.client, "keyspace_hits", &REQUESTS.to_string())
+    run.client
+        .await_field("keyspace_hits", &REQUESTS.to_string())
 }
 
 /// Writes batches, each in an iteration of its own, so that each is sent to the replica by itself.
@@ -329,7 +330,7 @@ fn save(run: &mut Run, command: &str, in_progress: &str) -> Result<()> {
     fill(run)?;
     run_line(&mut run.client, command)?;
     run_line(&mut run.client, "MSET key:%,other")?;
-    await_field(&mut run.client, in_progress, "0")
+    run.client.await_field(in_progress, "0")
 }
 
 fn full_resync(run: &mut Run) -> Result<()> {

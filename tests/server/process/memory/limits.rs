@@ -2,8 +2,7 @@
 
 use super::{MB, used_memory};
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::field;
-use dovetail_tests::{Client, Server, Setup, Value, one_poller, until};
+use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 
 /// The number of requests of a client. With [`NAME_BYTES`] in each, they ask for 12 MB or more.
 const REQUESTS: usize = 120;
@@ -133,9 +132,9 @@ fn check_row(setup: &Setup, (preparation, repeated, expected): &Row) -> Result<(
     }
 
     ensure!(stop == *expected, "the result is {stop:?}");
-    let evicted = field(&mut observer, "evicted_clients")?;
+    let evicted = observer.info()?.number("evicted_clients")?;
     ensure!(
-        (evicted == "1") == (stop == Stop::Eviction),
+        (evicted == 1) == (stop == Stop::Eviction),
         "{evicted} clients were evicted"
     );
     Ok(())
@@ -166,12 +165,8 @@ fn short_names_count_with_their_tables(setup: &Setup) -> Result<()> {
         args.push(last.to_owned());
         let mut client = server.client()?;
         client.send(&args)?;
-        until("the command has run", || {
-            let keys = [
-                field(&mut observer, "total_watched_keys")?,
-                field(&mut observer, "total_blocking_keys")?,
-            ];
-            Ok((keys != ["0", "0"]).then_some(()))
+        observer.await_info("the command has run", |info| {
+            Ok(info.number("total_watched_keys")? + info.number("total_blocking_keys")? > 0)
         })?;
 
         check_growth_is_counted(&mut observer, before).context(command)?;
@@ -196,9 +191,7 @@ fn short_prefixes_count_with_their_tables(setup: &Setup) -> Result<()> {
 /// Checks that the clients count with about the memory that the server has gained since it used `before`.
 fn check_growth_is_counted(observer: &mut Client, before: i64) -> Result<()> {
     let grown = used_memory(observer)? - before;
-    let counted: i64 = field(observer, "mem_clients_normal")?
-        .parse()
-        .context("mem_clients_normal")?;
+    let counted: i64 = observer.info()?.parse("mem_clients_normal")?;
     ensure!(
         (counted - grown).abs() < grown / 3,
         "it takes {grown} bytes, and counts with {counted}"

@@ -29,10 +29,5 @@ fn used_memory(client: &mut Client) -> Result<i64> {
 }
 
 fn memory_field(client: &mut Client, name: &str) -> Result<i64> {
-    let info = client.say("INFO memory")?.text();
-    let mut lines = info.lines();
-    let bytes = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    Ok(bytes
-        .with_context(|| format!("INFO has no {name}"))?
-        .parse()?)
+    client.info_of("memory")?.parse(name)
 }

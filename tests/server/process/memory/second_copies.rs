@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dovetail_base::rng::Rng;
-use dovetail_tests::durable::{await_field, start_in_dir, stop};
+use dovetail_tests::durable::{start_in_dir, stop};
 use dovetail_tests::process::Launch;
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::value::Value;
@@ -168,7 +168,7 @@ fn a_refill_does_not_add_to_the_memory_of_deleted_data(setup: &Setup) -> Result<
         for request in requests {
             client.say(request)?;
         }
-        await_field(&mut client, "lazyfree_pending_objects", "0")?;
+        client.await_field("lazyfree_pending_objects", "0")?;
 
         fill(&mut client, Shape::SmallStrings)?;
         ensure_within(&server, limit, &format!("{shape:?} with {requests:?}"))?;
