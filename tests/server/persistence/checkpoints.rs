@@ -7,8 +7,7 @@ use dovetail_tests::ballast::{
     ballast_keys, counter, ensure_mostly_cold, for_all_ballast, with_little_memory, write_ballast,
 };
 use dovetail_tests::durable::{
-    aof_folder, await_field, await_no_child, contents, ensure_same, field, refused, start_in_dir,
-    stop,
+    aof_folder, await_no_child, contents, ensure_same, refused, start_in_dir, stop,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
@@ -34,11 +33,11 @@ pub(crate) fn checkpoint(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     // An error says that the server has begun one by itself, with older data.
     while client.say("BGREWRITEAOF FAST")?.is_error() {
-        await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+        client.await_field("aof_rewrite_in_progress", "0")?;
     }
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "0")?;
-    ensure!(field(&mut client, "aof_last_bgrewrite_status")? == "ok");
+    client.await_field("aof_rewrite_scheduled", "0")?;
+    client.await_field("aof_rewrite_in_progress", "0")?;
+    client.info()?.expect("aof_last_bgrewrite_status", "ok")?;
     Ok(())
 }
 
@@ -72,7 +71,7 @@ fn a_start_after_a_kill_reads_no_cold_value(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     ensure_same(&expected, &contents(&mut client)?)?;
     client.expect("FLUSHALL", "+OK\r\n")?;
-    await_field(&mut client, "tiered_entries_bytes", "0")
+    client.await_field("tiered_entries_bytes", "0")
 }
 
 fn a_start_without_the_store_or_the_aof_is_refused_and_removes_nothing(
@@ -104,7 +103,7 @@ fn a_snapshot_and_a_replica_get_all_values(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
     client.say("BGSAVE SCHEDULE")?;
-    await_field(&mut client, "rdb_saves", "1")?;
+    client.await_field("rdb_saves", "1")?;
     await_no_child(&mut client)?;
     let dir = TempDir::new()?;
     fs::rename(server.dir().join("dump.rdb"), dir.path().join("dump.rdb"))?;
@@ -116,7 +115,7 @@ fn a_snapshot_and_a_replica_get_all_values(setup: &Setup) -> Result<()> {
     let mut client = replica.client()?;
     for_all_ballast(&mut client, "APPEND", |at| at.to_string())?;
     client.expect(&format!("REPLICAOF 127.0.0.1 {}", server.port()), "+OK\r\n")?;
-    await_field(&mut client, "master_link_status", "up")?;
+    client.await_field("master_link_status", "up")?;
     checkpoint(&replica)?;
     let restarted = start_in_dir(&launch, kill(replica)?)?;
     ensure!(counter(&restarted, "tiered_total_stashes")? < ballast_keys() / 4);
@@ -137,13 +136,13 @@ fn spilling_during_a_checkpoint_captures_few_large_values(setup: &Setup) -> Resu
     await_no_child(&mut client)?;
     client.expect("CONFIG SET rdb-key-save-delay 1000000000", "+OK\r\n")?;
     client.say("BGREWRITEAOF FAST")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "1")?;
+    client.await_field("aof_rewrite_in_progress", "1")?;
 
     // A few values must leave memory, and the checkpoint needs each of them first.
     client.expect("CONFIG SET maxmemory 23mb", "+OK\r\n")?;
     until("a value has left memory", || {
         let stored = counter(&server, "tiered_total_stashes")?;
-        let is_below_limit = field(&mut client, "current_eviction_exceeded_time")? == "0";
+        let is_below_limit = client.info()?.number("current_eviction_exceeded_time")? == 0;
         Ok((stored > 100 && is_below_limit).then_some(()))
     })?;
     let captured = counter(&server, "current_save_keys_processed")?;

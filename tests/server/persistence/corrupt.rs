@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    Contents, Start, contents, copy_with, ensure_same, field, seed, start_in, start_in_dir, stop,
+    Contents, Start, contents, copy_with, ensure_same, seed, start_in, start_in_dir, stop,
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::{by_depth, is_long};
@@ -310,8 +310,7 @@ fn an_impossible_replication_offset_in_a_snapshot_is_ignored(setup: &Setup) -> R
         fs::write(dir.path().join("dump.rdb"), snapshot)?;
         let server = start_in_dir(&setup.launch(), dir)?;
         let mut client = server.client()?;
-        let offset = field(&mut client, "master_repl_offset")?;
-        ensure!(offset == expected, "{offset} after loading {stored}");
+        client.info()?.expect("master_repl_offset", expected)?;
         client.expect("SET a 1", "+OK\r\n")?;
     }
     Ok(())

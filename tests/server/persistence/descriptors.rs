@@ -4,9 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::ballast::for_all_ballast;
-use dovetail_tests::durable::{
-    await_field, await_no_child, contents, ensure_same, field, start_in_dir,
-};
+use dovetail_tests::durable::{await_no_child, contents, ensure_same, start_in_dir};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::write_script;
 use dovetail_tests::setup::by_depth;
@@ -33,9 +31,9 @@ fn the_files_of_the_store_leave_the_descriptors_of_clients_alone(setup: &Setup) 
     for_all_ballast(&mut client, "APPEND", |at| at.to_string())?;
     let expected = contents(&mut client)?;
     client.say("BGSAVE SCHEDULE")?;
-    await_field(&mut client, "rdb_saves", "1")?;
+    client.await_field("rdb_saves", "1")?;
     await_no_child(&mut client)?;
-    ensure!(field(&mut client, "rdb_last_bgsave_status")? == "ok");
+    client.info()?.expect("rdb_last_bgsave_status", "ok")?;
 
     let files = fs::read_dir(server.dir().join("tiered"))?.count();
     let open = fs::read_dir(format!("/proc/{}/fd", server.pid()))?.flatten();

@@ -7,8 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::durable::{
-    aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
-    start_in_dir, stop,
+    aof_folder, await_child, await_no_child, contents, ensure_same, manifest, start_in_dir, stop,
 };
 use dovetail_tests::process::{TempDir, has_other_disk};
 use dovetail_tests::programs::write_script;
@@ -220,7 +219,7 @@ fn check_full_log(setup: &Setup, fsync: &str, shortage: &Shortage) -> Result<()>
     let own = writer.call(&["GET", &format!("key:{answered}")])?;
     ensure!(own.text() == random_text(answered, 4000), "it is {own}");
     server.assert_alive()?;
-    await_field(&mut observer, "aof_last_write_status", "err")?;
+    observer.await_field("aof_last_write_status", "err")?;
     for words in ["SET refused 1", "DEL key:0"] {
         shortage.ensure_told(&observer.say(words)?)?;
     }
@@ -240,7 +239,7 @@ fn check_full_log(setup: &Setup, fsync: &str, shortage: &Shortage) -> Result<()>
     until("writes succeed again", || {
         Ok((observer.say("SET accepted 1")? == Value::ok()).then_some(()))
     })?;
-    await_field(&mut observer, "aof_last_write_status", "ok")?;
+    observer.await_field("aof_last_write_status", "ok")?;
     let server = start_in_dir(&launch, server.into_dir())?;
     let mut client = server.client()?;
     // The change that did not fit is in the log since there is room again.
@@ -319,7 +318,7 @@ fn a_rewrite_without_disk_space_changes_nothing(setup: &Setup) -> Result<()> {
         "+Background append only file rewriting started\r\n",
     )?;
     await_no_child(&mut client)?;
-    await_field(&mut client, "aof_last_bgrewrite_status", "err")?;
+    client.await_field("aof_last_bgrewrite_status", "err")?;
     await_no_leftovers(&server)?;
     client.expect("SET after 1", "+OK\r\n")?;
     let expected = contents(&mut client)?;
@@ -336,22 +335,21 @@ fn a_rewrite_without_disk_space_changes_nothing(setup: &Setup) -> Result<()> {
         "+Background append only file rewriting started\r\n",
     )?;
     await_no_child(&mut client)?;
-    await_field(&mut client, "aof_last_bgrewrite_status", "ok")?;
+    client.await_field("aof_last_bgrewrite_status", "ok")?;
     let server = start_in_dir(&launch, stop(server)?)?;
     ensure_same(&expected, &contents(&mut server.client()?)?)
 }
 
 /// The name of the server in its error texts.
 fn name(client: &mut Client) -> Result<&'static str> {
-    let valkey = field(client, "server_name")? == "valkey";
+    let valkey = client.info()?.text("server_name")? == "valkey";
     Ok(if valkey { "Valkey" } else { "Redis" })
 }
 
 fn bgsave(client: &mut Client, outcome: &str) -> Result<()> {
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     await_no_child(client)?;
-    let status = field(client, "rdb_last_bgsave_status")?;
-    ensure!(status == outcome, "rdb_last_bgsave_status is {status}");
+    client.info()?.expect("rdb_last_bgsave_status", outcome)?;
     Ok(())
 }
 
@@ -425,8 +423,7 @@ fn a_failed_snapshot_refuses_writes_until_one_succeeds(setup: &Setup) -> Result<
     fs::remove_dir_all(&target)?;
     client.expect("SAVE", "+OK\r\n")?;
     client.expect("SET e 1", "+OK\r\n")?;
-    let status = field(&mut client, "rdb_last_bgsave_status")?;
-    ensure!(status == "ok", "{status}");
+    client.info()?.expect("rdb_last_bgsave_status", "ok")?;
     let server = start_in_dir(&setup.launch(), server.into_dir())?;
     server.client()?.expect("DBSIZE", ":4\r\n")
 }
@@ -492,7 +489,7 @@ fn a_failed_save_in_the_foreground_does_not_refuse_writes(setup: &Setup) -> Resu
         let reply = client.say(words)?;
         ensure!(reply.is_error(), "{words}: {reply}");
         client.expect("SET a 2", "+OK\r\n").context(words)?;
-        await_field(&mut client, "rdb_last_bgsave_status", "ok")?;
+        client.await_field("rdb_last_bgsave_status", "ok")?;
     }
     server.signal("TERM")?;
     server.wait_log("can't exit")?;
@@ -512,8 +509,7 @@ fn a_killed_snapshot_leaves_the_old_one(setup: &Setup) -> Result<()> {
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     await_child(&server)?.kill()?;
     await_no_child(&mut client)?;
-    let status = field(&mut client, "rdb_last_bgsave_status")?;
-    ensure!(status == "err", "rdb_last_bgsave_status is {status}");
+    client.info()?.expect("rdb_last_bgsave_status", "err")?;
     server.wait_log("terminated by signal 9")?;
     await_no_leftovers(&server)?;
     let now = fs::read(server.dir().join("dump.rdb"))?;
@@ -541,8 +537,7 @@ fn a_killed_rewrite_leaves_the_old_files(setup: &Setup) -> Result<()> {
         client.expect(&format!("SET during:{round} 1"), "+OK\r\n")?;
         child.kill()?;
         await_no_child(&mut client)?;
-        let status = field(&mut client, "aof_last_bgrewrite_status")?;
-        ensure!(status == "err", "aof_last_bgrewrite_status is {status}");
+        client.info()?.expect("aof_last_bgrewrite_status", "err")?;
     }
     server.wait_log("terminated by signal 9")?;
     await_no_leftovers(&server)?;
@@ -575,7 +570,7 @@ fn waitaof_waits_for_the_first_base_file_also_after_a_failed_write(setup: &Setup
     limit_files(&server, Some(100_000))?;
     let mut other = server.client()?;
     other.send(&["SET", "large", &"x".repeat(200_000)])?;
-    await_field(&mut client, "aof_last_write_status", "err")?;
+    client.await_field("aof_last_write_status", "err")?;
     client.expect("WAITAOF 1 0 1", "*2\r\n:0\r\n:0\r\n")
 }
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, field};
-use dovetail_tests::replicas::{await_same_offset, quick_replication, replicate_from};
-use dovetail_tests::{Client, Launch, Setup, one_poller, until};
+use dovetail_tests::durable::await_no_child;
+use dovetail_tests::replicas::quick_replication;
+use dovetail_tests::{Client, Launch, Replicated, Setup, one_poller, until};
 
 use crate::checkpoints::checkpoint;
 
@@ -47,24 +47,22 @@ fn has_text(path: &Path, text: &str) -> Result<bool> {
 
 fn spill_all(client: &mut Client) -> Result<()> {
     client.expect("CONFIG SET tiered-spill-all yes", OK)?;
-    await_field(client, "tiered_hot_entries", "0")?;
+    client.await_field("tiered_hot_entries", "0")?;
     client.expect("CONFIG SET tiered-spill-all no", OK)
 }
 
-/// Runs an erasure, and returns its status.
-fn try_to_erase(client: &mut Client) -> Result<String> {
+/// Runs an erasure, whatever its outcome.
+fn try_to_erase(client: &mut Client) -> Result<()> {
     until("the erasure begins", || {
         Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
     })?;
-    await_field(client, "aof_rewrite_scheduled", "0")?;
-    await_field(client, "aof_rewrite_in_progress", "0")?;
-    field(client, "aof_last_erasure_status")
+    client.await_field("aof_rewrite_scheduled", "0")?;
+    client.await_field("aof_rewrite_in_progress", "0")
 }
 
 fn erase(client: &mut Client) -> Result<()> {
-    let status = try_to_erase(client)?;
-    ensure!(status == "ok", "the status is {status}");
-    Ok(())
+    try_to_erase(client)?;
+    client.info()?.expect("aof_last_erasure_status", "ok")
 }
 
 fn a_deleted_value_is_in_no_cold_file_and_no_later_backup(setup: &Setup) -> Result<()> {
@@ -101,7 +99,7 @@ fn a_sorted_set_keeps_no_part_of_a_removed_member(setup: &Setup) -> Result<()> {
         client.call(&["EVAL", FILL, "1", "z", SECRET])?;
         client.expect("CONFIG SET tiered-spill-all yes", OK)?;
         until("the sorted set has pages", || {
-            Ok((field(&mut client, "tiered_pages")? != "0").then_some(()))
+            Ok((client.info()?.number("tiered_pages")? > 0).then_some(()))
         })?;
         if !is_cold {
             client.expect("CONFIG SET tiered-spill-all no", OK)?;
@@ -147,17 +145,20 @@ fn an_erasure_waits_for_a_replica_in_its_resync(setup: &Setup) -> Result<()> {
         replica.expect("REPLCONF capa eof", OK)?;
         replica.send(&["PSYNC", "?", "-1"])?;
         let mut client = server.client()?;
-        await_field(&mut client, "repl_backlog_active", "1")?;
+        client.await_field("repl_backlog_active", "1")?;
         client.expect("SET key <the-secret>", OK)?;
         client.say("DEL key")?;
 
-        ensure!(try_to_erase(&mut client)? == "waiting");
+        try_to_erase(&mut client)?;
+        client
+            .info()?
+            .expect("aof_last_erasure_status", "waiting")?;
         ensure!(has_text(server.dir(), "<the-secret>")?);
 
         drop(replica);
-        until("the erasure ends", || {
-            let status = field(&mut client, "aof_last_erasure_status")?;
-            Ok((status != "waiting").then_some(()))
+        client.await_info("the erasure ends", |info| {
+            // Without a cold store, the field ends with the last backlog that needs an erasure.
+            Ok(info.get("aof_last_erasure_status") != Some("waiting"))
         })?;
         ensure!(!has_text(server.dir(), "<the-secret>")?);
     }
@@ -166,19 +167,17 @@ fn an_erasure_waits_for_a_replica_in_its_resync(setup: &Setup) -> Result<()> {
 
 fn a_primary_and_its_replica_erase_their_backlogs(setup: &Setup) -> Result<()> {
     let launch = quick_replication(setup.launch()).option("appendonly", "yes");
-    let (primary, replica) = (launch.start()?, launch.start()?);
-    replicate_from(&replica, primary.port())?;
-    await_same_offset(&[&primary, &replica])?;
-    await_no_child(&mut replica.client()?)?;
+    let group = Replicated::start(&launch, 1)?;
+    await_no_child(&mut group.replicas[0].client()?)?;
 
     // The second round also shows that rewrites fill the backlog again.
     for deletion in ["DEL key", "FLUSHALL"] {
-        let mut writer = primary.client()?;
+        let mut writer = group.primary.client()?;
         writer.expect("SET key <the-secret>", OK)?;
         writer.say(deletion)?;
         writer.expect("WAIT 1 0", ":1\r\n")?;
 
-        for server in [&primary, &replica] {
+        for server in group.nodes() {
             let mut client = server.client()?;
             client.say("BGREWRITEAOF FAST")?;
             await_no_child(&mut client)?;
@@ -189,7 +188,7 @@ fn a_primary_and_its_replica_erase_their_backlogs(setup: &Setup) -> Result<()> {
             ensure!(!has_text(server.dir(), "<the-secret>")?, "{deletion}");
         }
     }
-    ensure!(field(&mut primary.client()?, "sync_full")? == "1");
+    ensure!(group.primary.info()?.number("sync_full")? == 1);
     Ok(())
 }
 
@@ -243,9 +242,9 @@ fn deleted_values_are_in_no_dictionary(setup: &Setup) -> Result<()> {
         client.call(&["SET", &format!("k{number}"), &session(number)])?;
     }
     until("a dictionary is trained", || {
-        Ok((field(&mut client, "compression_trainings")? != "0").then_some(()))
+        Ok((client.info()?.number("compression_trainings")? > 0).then_some(()))
     })?;
-    await_field(&mut client, "compression_sweep_in_progress", "0")?;
+    client.await_field("compression_sweep_in_progress", "0")?;
     spill_all(&mut client)?;
     for number in (0..KEYS).step_by(2) {
         client.say(&format!("DEL k{number}"))?;

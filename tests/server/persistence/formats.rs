@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::FAR_DEADLINE;
-use dovetail_tests::durable::{contents, ensure_same, field, last_increment, start_in_dir, stop};
+use dovetail_tests::durable::{contents, ensure_same, last_increment, start_in_dir, stop};
 use dovetail_tests::{Client, Launch, Server, Setup, one_poller};
 
 one_poller! {
@@ -123,7 +123,7 @@ fn the_format_of_valkey_stays_after_loading_it(setup: &Setup) -> Result<()> {
     ensure!((payload[0], payload[payload.len() - 10]) == (22, 80));
 
     client.expect("CONFIG REWRITE", "+OK\r\n")?;
-    let file = field(&mut client, "config_file")?;
+    let file = client.info()?.text("config_file")?.to_owned();
     ensure!(!fs::read_to_string(file)?.contains("rdb-format"));
 
     client.expect("CONFIG SET rdb-format redis7", "+OK\r\n")?;

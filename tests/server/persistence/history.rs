@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_aof::history::{Catalog, Role};
-use dovetail_tests::durable::{field, stop};
+use dovetail_tests::durable::stop;
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::{Client, Setup, one_poller, until};
 
@@ -23,7 +23,7 @@ fn await_new_second(primary: &mut Client, replica: &mut Client) -> Result<u64> {
     let now = unix_second(replica)?;
     until("the history grows", || {
         primary.say("INCR count")?;
-        let newest: u64 = field(replica, "history_newest_time")?.parse()?;
+        let newest = replica.info()?.number("history_newest_time")?;
         Ok((newest > now).then_some(newest))
     })
 }
@@ -42,10 +42,7 @@ fn a_replica_leaves_out_its_outage_and_begins_a_timeline_after_a_full_resync(
     let before = await_new_second(&mut first.client()?, &mut client)?;
 
     stop(first)?;
-    until("the link is down", || {
-        let info = client.say("INFO replication")?.text();
-        Ok(info.contains("master_link_status:down").then_some(()))
-    })?;
+    client.await_field("master_link_status", "down")?;
     let outage = unix_second(&mut client)?;
     until("the next second", || {
         Ok((unix_second(&mut client)? > outage).then_some(()))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::client::Address;
-use dovetail_tests::durable::{field, seed, setup, start_in_dir};
+use dovetail_tests::durable::{seed, setup, start_in_dir};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::{ShortError, by_depth, is_long};
 use dovetail_tests::value::Value;
@@ -501,7 +501,9 @@ fn snapshots() -> Result<()> {
     }
     let server = start_in_dir(&test.launch, dir).context("the last start")?;
     check_all(&server, &mut writer_logs)?;
-    let status = field(&mut server.client()?, "rdb_last_bgsave_status")?;
-    ensure!(status == "ok", "{status}");
+    server
+        .client()?
+        .info()?
+        .expect("rdb_last_bgsave_status", "ok")?;
     Ok(())
 }

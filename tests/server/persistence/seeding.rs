@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{ballast_keys, counter};
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::dataset::fill;
-use dovetail_tests::durable::{await_field, field, start_in_dir};
+use dovetail_tests::durable::start_in_dir;
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
 use dovetail_tests::replicas::{
@@ -139,8 +139,7 @@ fn two_replicas_share_a_seed_and_one_seeds_a_third(setup: &Setup) -> Result<()> 
     until("both replicas are online", || {
         client.say("INCR count")?;
         client.say("APPEND value:7 !")?;
-        let replicas = client.say("INFO replication")?.text();
-        Ok((replicas.matches("state=online").count() == 2).then_some(()))
+        Ok((client.info()?.online_replicas().count() == 2).then_some(()))
     })?;
     ensure_seeded(&first)?;
     ensure_seeded(&second)?;
@@ -187,7 +186,10 @@ fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
             Ok((!replica.client()?.say("REPLICAOF NO ONE")?.is_error()).then_some(()))
         })?;
         replica.client()?.expect("FLUSHALL", OK)?;
-        await_field(&mut replica.client()?, "tiered_entries_bytes", "0").context(directive)?;
+        replica
+            .client()?
+            .await_field("tiered_entries_bytes", "0")
+            .context(directive)?;
         ensure!(files_in_store(replica.dir(), "incoming.")? == 0);
     }
 
@@ -206,14 +208,19 @@ fn receive_until_cut(replica: &Server, proxy: &Proxy, bytes: u64) -> Result<()> 
     until("the replica has received its share", || {
         // This ends the pause before the next attempt.
         replicate_from(replica, proxy.port())?;
-        let has_begun =
-            field(&mut replica.client()?, "master_sync_read_bytes").is_ok_and(|read| read != "0");
+        let has_begun = replica
+            .client()?
+            .info()?
+            .number("master_sync_read_bytes")
+            .is_ok_and(|read| read > 0);
         Ok((proxy.has_happened(Direction::FromServer) && has_begun).then_some(()))
     })?;
 
     proxy.refuse(true);
     proxy.cut();
-    await_field(&mut replica.client()?, "master_sync_in_progress", "0")
+    replica
+        .client()?
+        .await_field("master_sync_in_progress", "0")
 }
 
 fn a_seed_continues_after_cuts_under_writes(setup: &Setup) -> Result<()> {
@@ -246,7 +253,7 @@ fn a_seed_continues_after_cuts_under_writes(setup: &Setup) -> Result<()> {
     let needed = keys() * 4000 + counter(&primary, "master_repl_offset")?;
     let sent = proxy.carried_by_all(Direction::FromServer);
     ensure!(sent < needed * 6 / 5, "{sent} bytes instead of {needed}");
-    await_field(&mut client, "aof_rewrite_scheduled", "0")
+    client.await_field("aof_rewrite_scheduled", "0")
 }
 
 fn a_replica_joins_a_seed_that_is_under_way(setup: &Setup) -> Result<()> {
@@ -407,14 +414,14 @@ fn a_checkpoint_waits_until_the_seed_is_sent(setup: &Setup) -> Result<()> {
     let rewrites = counter(&primary, "aof_rewrites")?;
     client.expect("FLUSHALL", OK)?;
     client.say("BGREWRITEAOF FAST")?;
-    await_field(&mut client, "tiered_entries_bytes", "0")?;
-    ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
+    client.await_field("tiered_entries_bytes", "0")?;
+    ensure!(client.info()?.number("aof_rewrite_scheduled")? == 1);
     ensure!(counter(&primary, "aof_rewrites")? == rewrites);
 
     replica.signal("CONT")?;
     ensure_seeded(&replica)?;
     ensure_same_digests(&[&primary, &replica])?;
-    await_field(&mut client, "tiered_checkpoint_bytes", "0")
+    client.await_field("tiered_checkpoint_bytes", "0")
 }
 
 fn a_damaged_value_does_not_keep_a_replica_from_the_others(setup: &Setup) -> Result<()> {

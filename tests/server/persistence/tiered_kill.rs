@@ -101,11 +101,7 @@ fn check(server: &Server, keys: &mut [Versions]) -> Result<()> {
         versions.acknowledged = found;
         versions.sent = found;
     }
-    let info = client.say("INFO tiered")?.text();
-    ensure!(
-        info.contains("tiered_entries:") && !info.contains("tiered_entries:0"),
-        "{info}"
-    );
+    ensure!(client.info()?.number("tiered_entries")? > 0);
     Ok(())
 }
 

@@ -8,8 +8,8 @@ use dovetail_tests::ballast::{
     with_little_memory, write_ballast,
 };
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, contents, ensure_same, field, last_increment,
-    records, refused, start_in_dir, stop,
+    await_child, await_no_child, contents, ensure_same, last_increment, records, refused,
+    start_in_dir, stop,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
@@ -84,7 +84,7 @@ fn ensure_logged(server: &Server, text: &str) -> Result<()> {
 fn ensure_no_leak(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.expect("FLUSHALL", "+OK\r\n")?;
-    await_field(&mut client, "tiered_entries_bytes", "0")
+    client.await_field("tiered_entries_bytes", "0")
 }
 
 fn a_restart_from_a_checkpoint_reads_and_writes_no_cold_value(setup: &Setup) -> Result<()> {
@@ -95,7 +95,7 @@ fn a_restart_from_a_checkpoint_reads_and_writes_no_cold_value(setup: &Setup) -> 
     client.expect(&document, "+OK\r\n")?;
     write_ballast(&server)?;
     client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
-    await_field(&mut client, "tiered_hot_entries", "0")?;
+    client.await_field("tiered_hot_entries", "0")?;
     client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
     let digest = client.say("DEBUG DIGEST")?;
     client.expect("STRLEN ballast:7", ":4000\r\n")?;
@@ -126,7 +126,7 @@ fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) 
     let plain = without_pages(setup).option("tiered-compression", "none");
     let lz4 = plain.clone().option("tiered-compression", "lz4");
     let ratio = |server: &Server| -> Result<f64> {
-        Ok(field(&mut server.client()?, "tiered_compression_ratio")?.parse()?)
+        server.client()?.info()?.parse("tiered_compression_ratio")
     };
     let mut server = start_filled(&plain)?;
     ensure!(ratio(&server)? == 1.0);
@@ -146,7 +146,7 @@ fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) 
         client.expect(&format!("CONFIG SET snapshot-method {by}"), "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         await_no_child(&mut client)?;
-        ensure!(field(&mut client, "rdb_last_bgsave_status")? == "ok");
+        client.info()?.expect("rdb_last_bgsave_status", "ok")?;
         server = start_in_dir(&lz4, stop(server)?)?;
         ensure!(ratio(&server)? > 5.0, "{by}");
         ensure_same(&expected, &contents(&mut server.client()?)?).context(by)?;
@@ -220,7 +220,7 @@ fn a_log_with_a_failing_command_is_replayed_until_it_is_rewritten(setup: &Setup)
         if is_rewritten {
             let mut client = server.client()?;
             ensure!(!client.say("BGREWRITEAOF FAST")?.is_error());
-            await_field(&mut client, "aof_rewrite_in_progress", "0")?;
+            client.await_field("aof_rewrite_in_progress", "0")?;
         }
         dir = stop(server)?;
     }
@@ -263,7 +263,7 @@ fn keys_that_expire_between_shutdown_and_start_give_up_their_values(setup: &Setu
     })?;
     let server = restart_from_checkpoint(&launch, server)?;
     let expired = (ballast_keys() / 2).to_string();
-    await_field(&mut server.client()?, "expired_keys", &expired)?;
+    server.client()?.await_field("expired_keys", &expired)?;
     let left = server
         .client()?
         .say("PTTL ballast:1")?
@@ -304,7 +304,7 @@ fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setu
     let server = start_filled(&launch)?;
     let mut client = server.client()?;
     client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
-    await_field(&mut client, "tiered_hot_entries", "0")?;
+    client.await_field("tiered_hot_entries", "0")?;
     client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
     let read_some = |server: &Server| {
         let mut client = server.client()?;
@@ -375,7 +375,7 @@ fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Set
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         await_no_child(&mut client)?;
         ensure!(
-            field(&mut client, "rdb_last_bgsave_status")? == "err",
+            client.info()?.text("rdb_last_bgsave_status")? == "err",
             "{by}"
         );
         let log = server.log();

@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
-    start_in_dir, stop, with_stopped_child,
+    aof_folder, await_child, await_no_child, contents, ensure_same, manifest, start_in_dir, stop,
+    with_stopped_child,
 };
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::setup::by_depth;
@@ -49,7 +49,7 @@ fn replies_are_correct(setup: &Setup) -> Result<()> {
     let saves = count(&mut client, "rdb_saves")?;
     child.kill()?;
     // The scheduled rewrite begins now.
-    await_field(&mut client, "rdb_saves", &(saves + 1).to_string())?;
+    client.await_field("rdb_saves", &(saves + 1).to_string())?;
     await_no_child(&mut client)
 }
 
@@ -123,7 +123,7 @@ fn bgrewriteaof_works_without_a_log(setup: &Setup) -> Result<()> {
     let expected = contents(&mut client)?;
     client.expect("BGREWRITEAOF", REWRITING)?;
     await_no_child(&mut client)?;
-    await_field(&mut client, "aof_last_bgrewrite_status", "ok")?;
+    client.await_field("aof_last_bgrewrite_status", "ok")?;
     client.expect("SET unlogged 1", "+OK\r\n")?;
     client.expect("DEBUG LOADAOF", "+OK\r\n")?;
     ensure_same(&expected, &contents(&mut client)?)?;
@@ -141,7 +141,7 @@ fn a_log_that_has_grown_is_rewritten_automatically(setup: &Setup) -> Result<()> 
         for n in 0..50 {
             client.say(&format!("SET key:{n} {}", "x".repeat(100)))?;
         }
-        Ok((field(&mut client, "aof_rewrites")? != "0").then_some(()))
+        Ok((client.info()?.number("aof_rewrites")? > 0).then_some(()))
     })?;
     server.wait_log("Starting automatic rewriting of AOF")?;
     await_no_child(&mut client)?;
@@ -171,8 +171,7 @@ fn no_appendfsync_on_rewrite_delays_syncs_until_the_rewrite_ends(setup: &Setup) 
                 client.say("WAITAOF 1 0 0")? == synced(),
                 "asked for no more"
             );
-            let now = field(&mut client, "aof_rewrite_in_progress")?;
-            ensure!(now == "1", "the rewrite was quicker than this");
+            client.info()?.expect("aof_rewrite_in_progress", "1")?;
         }
         child.kill()?;
         await_no_child(&mut client)?;
@@ -194,11 +193,14 @@ fn automatic_rewrites_pause_after_three_failures(setup: &Setup) -> Result<()> {
     for failures in 1..=3 {
         await_child(&server)?.kill()?;
         let name = "aof_rewrites_consecutive_failures";
-        await_field(&mut client, name, &failures.to_string())?;
+        client.await_field(name, &failures.to_string())?;
     }
     for n in 0..100 {
         client.say(&format!("SET more:{n} {}", "x".repeat(100)))?;
-        ensure!(field(&mut client, "aof_rewrite_in_progress")? == "0", "{n}");
+        ensure!(
+            client.info()?.number("aof_rewrite_in_progress")? == 0,
+            "{n}"
+        );
     }
     ensure!(
         server.log().contains("triggered the limit"),
@@ -209,7 +211,7 @@ fn automatic_rewrites_pause_after_three_failures(setup: &Setup) -> Result<()> {
     ensure!(begun == 3, "{begun} rewrites");
     slow_down(&mut client, 0)?;
     client.expect("BGREWRITEAOF", REWRITING)?;
-    await_field(&mut client, "aof_rewrites_consecutive_failures", "0")?;
+    client.await_field("aof_rewrites_consecutive_failures", "0")?;
     until("an automatic rewrite", || {
         for n in 0..50 {
             client.say(&format!("SET more:{n} {}", "x".repeat(100)))?;
@@ -264,7 +266,7 @@ fn appendonly_can_be_switched_on_and_off_at_runtime(setup: &Setup) -> Result<()>
     fill(&mut client)?;
     slow_down(&mut client, 500)?;
     client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
-    await_field(&mut client, "aof_enabled", "1")?;
+    client.await_field("aof_enabled", "1")?;
     for n in 0..MANY {
         client.say(&format!("INCR key:{n}"))?;
     }
@@ -273,7 +275,7 @@ fn appendonly_can_be_switched_on_and_off_at_runtime(setup: &Setup) -> Result<()>
     client.expect("SET logged 1", "+OK\r\n")?;
     let logged = contents(&mut client)?;
     client.expect("CONFIG SET appendonly no", "+OK\r\n")?;
-    await_field(&mut client, "aof_enabled", "0")?;
+    client.await_field("aof_enabled", "0")?;
     client.expect("SET unlogged 1", "+OK\r\n")?;
     let server = start_in_dir(&logging(setup), stop(server)?)?;
     let mut client = server.client()?;
@@ -327,12 +329,11 @@ fn a_log_that_must_wait_for_a_snapshot_is_shown_as_scheduled(setup: &Setup) -> R
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     let child = await_child(&server)?;
     client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
-    let scheduled = field(&mut client, "aof_rewrite_scheduled")?;
-    ensure!(scheduled == "1", "aof_rewrite_scheduled:{scheduled}");
+    client.info()?.expect("aof_rewrite_scheduled", "1")?;
     slow_down(&mut client, 0)?;
     child.kill()?;
-    await_field(&mut client, "aof_rewrites", "1")?;
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    client.await_field("aof_rewrites", "1")?;
+    client.await_field("aof_rewrite_scheduled", "0")?;
     // The same inside a transaction.
     client.expect("CONFIG SET appendonly no", "+OK\r\n")?;
     for (words, reply) in [
@@ -343,7 +344,7 @@ fn a_log_that_must_wait_for_a_snapshot_is_shown_as_scheduled(setup: &Setup) -> R
         client.expect(words, reply)?;
     }
     server.wait_log("AOF was enabled during a transaction. An AOF background was scheduled")?;
-    await_field(&mut client, "aof_rewrites", "2")
+    client.await_field("aof_rewrites", "2")
 }
 
 /// While the first base is missing, each attempt and its end are in the output.
@@ -534,7 +535,7 @@ fn waitaof_waits_for_the_first_rewrite_to_end(setup: &Setup) -> Result<()> {
     client.expect("CONFIG SET appendonly yes appendfsync always", "+OK\r\n")?;
     client.expect("SET late 1", "+OK\r\n")?;
     ensure!(client.say("WAITAOF 1 0 0")? == synced());
-    ensure!(field(&mut client, "aof_rewrite_in_progress")? == "0");
+    ensure!(client.info()?.number("aof_rewrite_in_progress")? == 0);
     Ok(())
 }
 
@@ -595,7 +596,7 @@ fn waitaof_ends_when_the_log_is_switched_off(setup: &Setup) -> Result<()> {
     client.send(&["WAITAOF", "1", "0", "0"])?;
     let mut other = server.client()?;
     until("a blocked client", || {
-        let waiting = field(&mut other, "blocked_clients")? == "1";
+        let waiting = other.info()?.number("blocked_clients")? == 1;
         Ok(waiting.then_some(()))
     })?;
     other.expect("CONFIG SET appendonly no", "+OK\r\n")?;

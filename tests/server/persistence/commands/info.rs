@@ -4,8 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{
-    aof_folder, await_child, await_field, await_no_child, field, manifest, start_in_dir,
-    with_plain_files,
+    aof_folder, await_child, await_no_child, manifest, start_in_dir, with_plain_files,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::{Client, Launch, Setup, one_poller};
@@ -14,9 +13,8 @@ use super::{MANY, REWRITING, count, fill, slow_down};
 
 /// The field names of INFO persistence, in order.
 fn names(client: &mut Client) -> Result<Vec<String>> {
-    let info = client.say("INFO persistence")?.text();
-    let names = info.lines().filter_map(|line| line.split_once(':'));
-    Ok(names.map(|(name, _)| name.to_owned()).collect())
+    let info = client.info_of("persistence")?;
+    Ok(info.fields().map(|(name, _)| name.to_owned()).collect())
 }
 
 /// The fields must be in the same order; there may be further ones between them.
@@ -48,8 +46,7 @@ fn info_shows_the_progress_and_result_of_a_snapshot(setup: &Setup) -> Result<()>
         ("current_save_keys_total", "0"),
         ("rdb_saves", "0"),
     ] {
-        let held = field(&mut client, name)?;
-        ensure!(held == value, "at first {name}:{held}");
+        client.info()?.expect(name, value)?;
     }
     fill(&mut client)?;
     let changes = count(&mut client, "rdb_changes_since_last_save")?;
@@ -65,8 +62,7 @@ fn info_shows_the_progress_and_result_of_a_snapshot(setup: &Setup) -> Result<()>
         ("current_save_keys_total", "500"),
         ("total_forks", &(forks + 1).to_string()),
     ] {
-        let held = field(&mut client, name)?;
-        ensure!(held == value, "while it is written {name}:{held}");
+        client.info()?.expect(name, value)?;
     }
     ensure!(
         count(&mut client, "rdb_current_bgsave_time_sec")? >= 0,
@@ -85,8 +81,7 @@ fn info_shows_the_progress_and_result_of_a_snapshot(setup: &Setup) -> Result<()>
         ("current_save_keys_total", "0"),
         ("rdb_current_bgsave_time_sec", "-1"),
     ] {
-        let held = field(&mut client, name)?;
-        ensure!(held == value, "at the end {name}:{held}");
+        client.info()?.expect(name, value)?;
     }
     ensure!(count(&mut client, "rdb_last_bgsave_time_sec")? >= 0, "time");
     ensure!(
@@ -113,8 +108,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
         ("aof_pending_rewrite", "0"),
         ("aof_delayed_fsync", "0"),
     ] {
-        let held = field(&mut client, name)?;
-        ensure!(held == value, "at first {name}:{held}");
+        client.info()?.expect(name, value)?;
     }
     fill(&mut client)?;
     let size = |dir: &std::path::Path| -> Result<u64> {
@@ -124,7 +118,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
         }
         Ok(sum)
     };
-    await_field(&mut client, "aof_buffer_length", "0")?;
+    client.await_field("aof_buffer_length", "0")?;
     // Servers differ in whether they count an empty base.
     let real = i64::try_from(size(server.dir())?)?;
     let reported = count(&mut client, "aof_current_size")?;
@@ -139,8 +133,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
         "Background append only file rewriting started by pid {}",
         child.pid
     ))?;
-    let held = field(&mut client, "aof_rewrite_in_progress")?;
-    ensure!(held == "1", "aof_rewrite_in_progress:{held}");
+    client.info()?.expect("aof_rewrite_in_progress", "1")?;
     await_no_child(&mut client)?;
     for (name, value) in [
         ("aof_last_bgrewrite_status", "ok"),
@@ -148,8 +141,7 @@ fn info_shows_the_state_of_the_log(setup: &Setup) -> Result<()> {
         ("aof_rewrites_consecutive_failures", "0"),
         ("aof_current_rewrite_time_sec", "-1"),
     ] {
-        let held = field(&mut client, name)?;
-        ensure!(held == value, "at the end {name}:{held}");
+        client.info()?.expect(name, value)?;
     }
     let reported = count(&mut client, "aof_current_size")?;
     let real = i64::try_from(size(server.dir())?)?;
@@ -173,7 +165,7 @@ fn a_restart_does_not_forget_how_much_the_log_has_grown(setup: &Setup) -> Result
     let mut client = server.client()?;
     ensure!(count(&mut client, "aof_base_size")? == base);
     client.say("CONFIG SET auto-aof-rewrite-min-size 1")?;
-    await_field(&mut client, "aof_rewrites", "1")
+    client.await_field("aof_rewrites", "1")
 }
 
 one_poller!(

@@ -3,13 +3,11 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_tests::durable::{
-    aof_folder, await_field, await_no_child, contents, ensure_same, field, stop,
-};
+use dovetail_tests::durable::{aof_folder, await_no_child, contents, ensure_same, stop};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::setup::is_long;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, Launch, Server, Setup, one_poller, until};
+use dovetail_tests::{Client, Info, Launch, Server, Setup, one_poller, until};
 
 use super::REWRITING;
 use crate::disk_errors::random_text;
@@ -55,11 +53,14 @@ fn start_and_connect_while_loading(launch: &Launch, dir: TempDir) -> Result<(Ser
             return Ok(None);
         };
         // The server may not listen yet.
-        let Ok(loading) = field(&mut client, "loading") else {
+        let Ok(info) = client.info() else {
             return Ok(None);
         };
-        ensure!(loading != "0", "it has loaded everything already");
-        Ok((loading == "1").then_some(client))
+        ensure!(
+            info.number("loading")? == 1,
+            "it has loaded everything already"
+        );
+        Ok(Some(client))
     })?;
     Ok((server, client))
 }
@@ -106,26 +107,24 @@ fn a_loading_server_answers_status_commands_and_refuses_others(setup: &Setup) ->
             .context(how)?;
         let value = client.say("GET key:7")?;
         ensure!(value.text() == random_text(7, 1100), "{how}: {value}");
-        let done = field(&mut client, "loading")?;
-        ensure!(done == "0", "{how}: loading:{done}");
+        client.info()?.expect("loading", "0")?;
     }
     Ok(())
 }
 
 /// Checks the loading progress in INFO.
 fn is_under_way(info: &str) -> Result<()> {
+    let info = Info::new(info);
     for name in [
-        "loading:1",
-        "loading_start_time:",
-        "loading_total_bytes:",
-        "loading_loaded_bytes:",
-        "loading_loaded_perc:",
-        "loading_eta_seconds:",
+        "start_time",
+        "total_bytes",
+        "loaded_bytes",
+        "loaded_perc",
+        "eta_seconds",
     ] {
-        let is_there = info.lines().any(|line| line.starts_with(name));
-        ensure!(is_there, "no {name} in {info}");
+        info.text(&format!("loading_{name}"))?;
     }
-    Ok(())
+    info.expect("loading", "1")
 }
 
 /// The contents of all files in the server's folder, except for its output.
@@ -224,12 +223,12 @@ fn a_loading_server_turns_the_aof_on_when_it_has_all_keys(setup: &Setup) -> Resu
         vec!["CONFIG", "SET", "key-load-delay", "0"],
     ])?;
     ensure!(!replies.iter().any(Value::is_error), "{replies:?}");
-    let info = replies[4].text();
-    let is_deferred = info.contains("\nloading:1") && info.contains("aof_enabled:0");
-    ensure!(is_deferred, "{info}");
+    let info = Info::new(replies[4].text());
+    info.expect("loading", "1")?;
+    info.expect("aof_enabled", "0")?;
 
     server.wait_ready()?;
-    await_field(&mut client, "aof_rewrites", "1")?;
+    client.await_field("aof_rewrites", "1")?;
     await_no_child(&mut client)?;
     client.expect("SET later 1", "+OK\r\n")?;
     client.expect("DEBUG LOADAOF", "+OK\r\n")?;
@@ -246,7 +245,7 @@ fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Resul
         &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
         "+OK\r\n",
     )?;
-    await_field(&mut follower, "master_link_status", "up")?;
+    follower.await_field("master_link_status", "up")?;
     client.expect("DEBUG SET-ACTIVE-EXPIRE 0", "+OK\r\n")?;
     // The server loads such a snapshot in several slices.
     client.expect("CONFIG SET rdbcompression no", "+OK\r\n")?;
@@ -262,7 +261,7 @@ fn expired_keys_of_a_snapshot_are_counted_and_not_loaded(setup: &Setup) -> Resul
     server.wait_ready()?;
     let mut client = server.client()?;
     for (name, value) in [("loaded", "20"), ("expired", "20")] {
-        await_field(&mut client, &format!("rdb_last_load_keys_{name}"), value)?;
+        client.await_field(&format!("rdb_last_load_keys_{name}"), value)?;
     }
     client.expect("DBSIZE", ":20\r\n")?;
     until("the replica has deleted them too", || {

@@ -6,8 +6,7 @@ mod loading;
 mod shutdown;
 mod snapshots;
 
-use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::field;
+use anyhow::{Result, ensure};
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, until};
 
@@ -38,8 +37,7 @@ fn slow_down(client: &mut Client, micros: u32) -> Result<()> {
 
 /// A numeric field of INFO.
 fn count(client: &mut Client, name: &str) -> Result<i64> {
-    let text = field(client, name)?;
-    text.parse().with_context(|| format!("{name}:{text}"))
+    client.info()?.parse(name)
 }
 
 /// Sends commands one after the other and checks their replies.

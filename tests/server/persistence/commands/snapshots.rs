@@ -4,8 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, contents, ensure_same, field, send_signal,
-    start_in_dir, stop,
+    await_child, await_no_child, contents, ensure_same, send_signal, start_in_dir, stop,
 };
 use dovetail_tests::{Setup, one_poller, until};
 
@@ -67,8 +66,7 @@ fn saved_keys_are_there_after_a_restart(setup: &Setup) -> Result<()> {
             ("rdb_changes_since_last_save", "0"),
             ("rdb_last_bgsave_status", "ok"),
         ] {
-            let held = field(&mut client, name)?;
-            ensure!(held == value, "{command}: {name}:{held}");
+            client.info()?.expect(name, value)?;
         }
         let after = client.say("LASTSAVE")?.integer().context("LASTSAVE")?;
         ensure!(after >= before, "{before} and {after}");
@@ -143,11 +141,11 @@ fn replies_are_correct(setup: &Setup) -> Result<()> {
         let reply = client.call(&["EVAL", &script, "0"])?;
         ensure!(reply.text().contains("not allowed from script"), "{reply}");
     }
-    await_field(&mut client, "aof_rewrite_scheduled", "1")?;
+    client.await_field("aof_rewrite_scheduled", "1")?;
     slow_down(&mut client, 0)?;
     child.kill()?;
     // The scheduled snapshot begins now.
-    await_field(&mut client, "aof_rewrites", "1")?;
+    client.await_field("aof_rewrites", "1")?;
     await_no_child(&mut client)
 }
 
@@ -177,8 +175,7 @@ fn a_snapshot_has_the_state_at_its_start(setup: &Setup) -> Result<()> {
     let reply = client.say("SWAPDB 9 15")?;
     ensure!(!reply.is_error(), "{reply}");
     await_no_child(&mut client)?;
-    let status = field(&mut client, "rdb_last_bgsave_status")?;
-    ensure!(status == "ok", "{status}");
+    client.info()?.expect("rdb_last_bgsave_status", "ok")?;
     let server = start_in_dir(&setup.launch(), server.into_dir())?;
     ensure_same(&expected, &contents(&mut server.client()?)?)
 }
@@ -198,7 +195,7 @@ fn save_points_trigger_snapshots(setup: &Setup) -> Result<()> {
     client.expect("SET c 3", "+OK\r\n")?;
     await_file(&server, "dump.rdb")?;
     server.wait_log("3 changes in 1 seconds. Saving...")?;
-    await_field(&mut client, "rdb_changes_since_last_save", "0")?;
+    client.await_field("rdb_changes_since_last_save", "0")?;
     server.wait_log("Background saving terminated with success")?;
     // Save points can also be set at runtime.
     fs::remove_file(server.dir().join("dump.rdb"))?;
@@ -272,8 +269,7 @@ fn flushall_aborts_a_running_snapshot(setup: &Setup) -> Result<()> {
         let children = dovetail_tests::durable::children(server.pid())?;
         Ok((!children.contains(&child.pid)).then_some(()))
     })?;
-    let status = field(&mut client, "rdb_last_bgsave_status")?;
-    ensure!(status == "ok", "{status}");
+    client.info()?.expect("rdb_last_bgsave_status", "ok")?;
     client.expect("SET a 1", "+OK\r\n")?;
     let server = start_in_dir(&setup.launch(), server.into_dir())?;
     server.client()?.expect("DBSIZE", ":0\r\n")
@@ -354,7 +350,7 @@ fn a_child_that_is_ended_on_purpose_is_no_failure(setup: &Setup) -> Result<()> {
     let child = await_child(&server)?;
     ensure!(send_signal(child.pid, "USR1")?, "the child has ended");
     await_no_child(&mut client)?;
-    await_field(&mut client, "rdb_last_bgsave_status", "ok")?;
+    client.await_field("rdb_last_bgsave_status", "ok")?;
     client.expect("SET a 1", "+OK\r\n")
 }
 
@@ -367,11 +363,11 @@ fn debug_reload_keeps_the_dataset(setup: &Setup) -> Result<()> {
         dovetail_tests::dataset::change(&server)?;
         let expected = contents(&mut client)?;
         client.expect("DEBUG RELOAD", "+OK\r\n")?;
-        await_field(&mut client, "rdb_changes_since_last_save", "0")?;
+        client.await_field("rdb_changes_since_last_save", "0")?;
         ensure_same(&expected, &contents(&mut client)?).context("DEBUG RELOAD")?;
         if option == "yes" {
             client.expect("DEBUG LOADAOF", "+OK\r\n")?;
-            await_field(&mut client, "rdb_changes_since_last_save", "0")?;
+            client.await_field("rdb_changes_since_last_save", "0")?;
             ensure_same(&expected, &contents(&mut client)?).context("DEBUG LOADAOF")?;
         }
         client.expect("SET after 1", "+OK\r\n")?;

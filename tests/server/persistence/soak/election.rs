@@ -1,11 +1,12 @@
 //! The scenario with three members that elect their primary: no load may depose it, and the shard recovers from each fault alone.
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::Members;
 use dovetail_tests::value::request;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use super::node::{End, Node, connect, lasting_port, wait_for_progress, wait_until};
+use super::node::{End, Node, connect, wait_for_progress, wait_until};
 use super::round::Round;
 use super::schedule::{Effect, Schedule};
 use super::traffic::{Traffic, saturate};
@@ -55,11 +56,8 @@ struct Scenario<'a> {
 }
 
 pub(super) fn soak(round: &Round) -> Result<()> {
-    let ports = [lasting_port()?, lasting_port()?, lasting_port()?];
-    let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
     let mut launch = (round.launch()?)
         .option("replication-mode", "quorum")
-        .option("quorum-members", &addresses.join(" "))
         .option("quorum-replica-reads", "yes");
     // A short round runs unoptimized beside other tests, where a process may get no CPU for longer than the default timeout.
     if round.extent.is_timed() {
@@ -69,8 +67,11 @@ pub(super) fn soak(round: &Round) -> Result<()> {
     }
 
     let mut members = Vec::new();
-    for (name, port) in ["A", "B", "C"].into_iter().zip(ports) {
-        let mut member = Node::start_at(port, name, launch.clone(), round)?;
+    for (name, node) in ["A", "B", "C"]
+        .into_iter()
+        .zip(Members::start(&launch, 3)?.nodes)
+    {
+        let mut member = Node::adopt(name, node, round)?;
         // A majority sets the pace, so the third member can be far behind.
         member.limits().allow_waiting_writes(u64::MAX);
         members.push(member);
@@ -193,7 +194,9 @@ impl Scenario<'_> {
                 signals.expect_disconnect();
                 self.members[0].run("FAILOVER TIMEOUT 600000")?;
                 wait_until("the end of the failover", || {
-                    let state = self.members[0].info("replication", "master_failover_state")?;
+                    let state: String = self.members[0]
+                        .info("replication")?
+                        .parse("master_failover_state")?;
                     Ok(state == "no-failover")
                 })
             }
@@ -219,7 +222,7 @@ impl Scenario<'_> {
     }
 
     fn present_epoch(&self) -> Result<u64> {
-        self.members[0].counter("replication", "quorum_epoch")
+        self.members[0].info("replication")?.number("quorum_epoch")
     }
 
     fn ensure_no_failover(&self) -> Result<()> {
@@ -249,9 +252,9 @@ impl Scenario<'_> {
                 progress += member.offset()? >> 16;
 
                 // The field is absent while the member is loading.
-                let vote = member.info("replication", "quorum_has_vote");
-                if vote.is_ok_and(|vote| vote == "1") && !member.is_rewriting()? {
-                    positions.push(member.info("replication", "quorum_position")?);
+                let info = member.info("replication")?;
+                if info.get("quorum_has_vote") == Some("1") && !member.is_rewriting()? {
+                    positions.push(info.text("quorum_position")?.to_owned());
                 }
                 if is_primary(member)? {
                     self.members.swap(0, at);

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use std::{slice, thread};
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::Value;
+use dovetail_tests::{Cluster, Value};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::node::{End, Node, check_backup, field_of, lasting_port, wait_until};
+use super::node::{End, Node, check_backup, field_of, wait_until};
 use super::round::Round;
 use super::schedule::{Effect, Schedule};
 use super::traffic::{Traffic, saturate};
@@ -55,27 +55,16 @@ struct Scenario<'a> {
 pub(super) fn soak(round: &Round) -> Result<()> {
     // A slow node must not count as failed.
     let launch = (round.launch()?)
-        .option("cluster-enabled", "yes")
         .option("cluster-node-timeout", "60000")
         .option("replication-copies", "1");
-    let bus_ports = [lasting_port()?, lasting_port()?];
-    let [first, second] = bus_ports.map(|port| {
-        let launch = launch.clone();
-        launch.option("cluster-port", &port.to_string())
-    });
+    let mut nodes = Cluster::start(&launch, &[0..=16382, 16383..=16383])?.nodes;
     let mut scenario = Scenario {
         round,
-        owner: Node::start("A", first, round)?,
-        other: Node::start("B", second, round)?,
+        owner: Node::adopt("A", nodes.remove(0), round)?,
+        other: Node::adopt("B", nodes.remove(0), round)?,
         rng: SmallRng::seed_from_u64(round.seed),
         migration_time: Duration::ZERO,
     };
-
-    let Scenario { owner, other, .. } = &scenario;
-    owner.run(&format!("CLUSTER ADDSLOTSRANGE 0 0 {SLOTS}"))?;
-    other.run("CLUSTER ADDSLOTS 16383")?;
-    let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", other.port(), bus_ports[1]);
-    owner.run(&meet)?;
 
     let outcome = scenario.run();
     outcome.with_context(|| scenario.owner.diagnosis() + &scenario.other.diagnosis())
@@ -202,7 +191,7 @@ impl Scenario<'_> {
         wait_until("the other node has no values", || {
             let has_keys = self.other.run("DBSIZE")? != Value::Integer(0);
             let has_pages =
-                self.round.has("tiering") && self.other.counter("tiered", "tiered_pages")? > 0;
+                self.round.has("tiering") && self.other.info("tiered")?.number("tiered_pages")? > 0;
             Ok(!has_keys && !has_pages)
         })
     }

@@ -1,17 +1,15 @@
-//! A server under test, which keeps its port and its directory across restarts.
+//! A node of the kit with what a soak test adds: limits, random rewrites, an archive of its logs, and long deadlines.
 
 use std::io::Write as _;
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use std::{fs, process, thread};
+use std::{fs, thread};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_tests::process::{TempDir, exit_code, tail};
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::process::{LOG_FILE, exit_code, tail};
 use dovetail_tests::setup::checker;
-use dovetail_tests::{Address, Client, Launch, Server, Value};
+use dovetail_tests::{Address, Client, Info, Launch, Value};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
@@ -58,11 +56,6 @@ pub(super) fn check_backup(backup: &Path) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    let mut lines = info.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-}
-
 pub(super) fn connect(address: &Address) -> Result<Client> {
     Client::connect_with_timeout(address, PATIENCE)
 }
@@ -71,22 +64,6 @@ pub(super) fn connect(address: &Address) -> Result<Client> {
 pub(super) fn field_of<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     let mut fields = map.elements().chunks(2);
     fields.find(|field| field[0].text() == name)?.get(1)
-}
-
-/// A free port below the range from which the system assigns ports, so that no other test takes it while its server is down.
-pub(super) fn lasting_port() -> Result<u16> {
-    const PORTS: u32 = 10_000;
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-
-    for _ in 0..PORTS {
-        let offset = process::id() % PORTS * 16 + TAKEN.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(20_000 + offset % PORTS)?;
-        // Do not listen on it: a process that another thread is starting could hold a copy of that socket.
-        if TcpStream::connect(("127.0.0.1", port)).is_err() {
-            return Ok(port);
-        }
-    }
-    bail!("no port is free")
 }
 
 /// How a process ends.
@@ -108,10 +85,7 @@ pub(super) enum Rewrite {
 
 pub(super) struct Node {
     name: &'static str,
-    launch: Launch,
-    port: u16,
-    /// The latest process, which may have ended. It owns the directory, and is `None` only during a restart.
-    server: Option<Server>,
+    inner: dovetail_tests::Node,
     limits: Limits,
     /// The file that collects the logs of all its processes.
     log_file: PathBuf,
@@ -131,24 +105,20 @@ impl Drop for Node {
 
 impl Node {
     /// Starts an empty server.
-    pub(super) fn start(name: &'static str, launch: Launch, round: &Round) -> Result<Self> {
-        Self::start_at(lasting_port()?, name, launch, round)
+    pub(super) fn start(name: &'static str, launch: &Launch, round: &Round) -> Result<Self> {
+        Self::adopt(name, dovetail_tests::Node::start(launch)?, round)
     }
 
-    pub(super) fn start_at(
-        port: u16,
+    /// Takes over a running server that is still empty.
+    pub(super) fn adopt(
         name: &'static str,
-        launch: Launch,
+        inner: dovetail_tests::Node,
         round: &Round,
     ) -> Result<Self> {
-        let mut server = launch.spawn(port)?;
-        server.wait_ready()?;
         Ok(Self {
             name,
-            launch,
-            port,
-            limits: Limits::new(&server, round)?,
-            server: Some(server),
+            limits: Limits::new(inner.server()?, round)?,
+            inner,
             log_file: round.logs.join(format!("{name}.log")),
             erasing_share: if round.is_large() || round.has("disk-backlog") {
                 0.0
@@ -160,33 +130,25 @@ impl Node {
         })
     }
 
-    fn server(&self) -> &Server {
-        self.server.as_ref().expect("the node has a process")
-    }
-
-    fn server_mut(&mut self) -> &mut Server {
-        self.server.as_mut().expect("the node has a process")
-    }
-
     pub(super) fn name(&self) -> &'static str {
         self.name
     }
 
     pub(super) fn port(&self) -> u16 {
-        self.port
+        self.inner.port()
     }
 
     pub(super) fn address(&self) -> Address {
-        Address::local(self.port)
+        self.inner.address()
     }
 
     pub(super) fn dir(&self) -> &Path {
-        self.server().dir()
+        self.inner.dir()
     }
 
     /// The log of the latest process.
     pub(super) fn log(&self) -> String {
-        self.server.as_ref().map(Server::log).unwrap_or_default()
+        self.inner.log()
     }
 
     /// Moves the log of the latest process to the end of `log_file`.
@@ -194,9 +156,7 @@ impl Node {
         let mut options = fs::File::options();
         let mut archive = options.create(true).append(true).open(&self.log_file)?;
         archive.write_all(self.log().as_bytes())?;
-        if let Some(server) = &self.server {
-            fs::remove_file(server.log_path()).unwrap_or_default();
-        }
+        fs::remove_file(self.dir().join(LOG_FILE)).unwrap_or_default();
         Ok(())
     }
 
@@ -225,39 +185,36 @@ impl Node {
         Ok(reply)
     }
 
-    pub(super) fn info(&self, section: &str, name: &str) -> Result<String> {
-        let info = self.run(&format!("INFO {section}"))?.text();
-        let value = info_field(&info, name).context(format!("INFO has no {name}"))?;
-        Ok(value.to_owned())
-    }
-
-    pub(super) fn counter(&self, section: &str, name: &str) -> Result<u64> {
-        Ok(self.info(section, name)?.parse()?)
+    pub(super) fn info(&self, sections: &str) -> Result<Info> {
+        let info = connect(&self.address()).and_then(|mut client| client.info_of(sections));
+        info.context(self.name)
     }
 
     pub(super) fn offset(&self) -> Result<u64> {
-        self.counter("replication", "master_repl_offset")
+        self.info("replication")?.number("master_repl_offset")
     }
 
     /// The offset up to which it has the stream with the replication ID `id`.
     pub(super) fn end_of_history(&self, id: &str) -> Result<u64> {
-        let info = self.run("INFO replication")?.text();
-        let ancestors = info_field(&info, "master_replid_ancestors").unwrap_or_default();
-        let mut ends = ancestors.split(',');
-        let end = ends.find_map(|ancestor| ancestor.strip_prefix(id)?.split(':').nth(1));
-
-        // The stream has no end yet if the server has kept the ID.
-        let end = end.or_else(|| info_field(&info, "master_repl_offset"));
-        Ok(end.context("INFO has no offset")?.parse()?)
+        let info = self.info("replication")?;
+        let mut ancestors = info
+            .get("master_replid_ancestors")
+            .unwrap_or_default()
+            .split(',');
+        match ancestors.find_map(|ancestor| ancestor.strip_prefix(id)?.split(':').nth(1)) {
+            Some(end) => Ok(end.parse()?),
+            // The stream has no end yet if the server has kept the ID.
+            None => info.number("master_repl_offset"),
+        }
     }
 
     pub(super) fn has_ended(&mut self) -> Result<bool> {
-        Ok(self.server_mut().poll_exit()?.is_some())
+        Ok(self.inner.server_mut()?.poll_exit()?.is_some())
     }
 
     /// The number of full resyncs that all its processes have begun to serve.
     pub(super) fn full_resyncs(&self) -> Result<u64> {
-        Ok(self.earlier_resyncs + self.counter("stats", "sync_full")?)
+        Ok(self.earlier_resyncs + self.info("stats")?.number("sync_full")?)
     }
 
     /// How often it was killed while it loaded its files.
@@ -267,9 +224,9 @@ impl Node {
 
     /// The size of the last checkpoint and of the cold store, which together are a seed.
     pub(super) fn checkpoint_bytes(&self) -> Result<u64> {
-        Ok(self.counter("persistence", "aof_base_size")?
-            + self.counter("tiered", "tiered_disk_bytes")?
-            + self.counter("tiered", "tiered_checkpoint_bytes")?)
+        Ok(self.info("persistence")?.number("aof_base_size")?
+            + self.info("tiered")?.number("tiered_disk_bytes")?
+            + self.info("tiered")?.number("tiered_checkpoint_bytes")?)
     }
 
     /// Sets a directive until the process ends, and returns its old value.
@@ -282,11 +239,11 @@ impl Node {
 
     /// Changes or removes a line of its configuration.
     pub(super) fn set_for_next_start(&mut self, name: &str, value: Option<&str>) {
-        let launch = self.launch.clone();
-        self.launch = match value {
+        let launch = self.inner.launch().clone();
+        self.inner.set_launch(&match value {
             Some(value) => launch.option(name, value),
             None => launch.without(name),
-        };
+        });
     }
 
     pub(super) fn limits(&mut self) -> &mut Limits {
@@ -295,15 +252,16 @@ impl Node {
 
     /// Fails if the server has ended, has exceeded a limit, or could not rewrite its AOF.
     pub(super) fn check(&mut self) -> Result<()> {
-        self.server_mut().assert_alive()?;
-        let info = self.run("INFO persistence compression")?.text();
-        let has_rewritten = info_field(&info, "aof_last_bgrewrite_status") == Some("ok");
+        self.inner.server_mut()?.assert_alive()?;
+        let info = self.info("persistence compression")?;
+        let has_rewritten = info.text("aof_last_bgrewrite_status")? == "ok";
         ensure!(has_rewritten, "a rewrite has failed on {}", self.name);
 
         // The field is absent while compression is off.
-        let dictionaries = info_field(&info, "compression_dictionaries").unwrap_or("0");
-        let server = self.server.as_ref().expect("the node has a process");
-        let within_limits = self.limits.check(server, dictionaries.parse()?);
+        let dictionaries = info.get("compression_dictionaries").unwrap_or("0");
+        let within_limits = self
+            .limits
+            .check(self.inner.server()?, dictionaries.parse()?);
         within_limits.context(self.name)
     }
 
@@ -348,9 +306,8 @@ impl Node {
     }
 
     pub(super) fn is_rewriting(&self) -> Result<bool> {
-        let info = self.run("INFO persistence")?.text();
-        let idle = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
-        Ok(!idle.iter().all(|line| info.contains(line)))
+        let info = self.info("persistence")?;
+        Ok(info.number("aof_rewrite_in_progress")? + info.number("aof_rewrite_scheduled")? > 0)
     }
 
     pub(super) fn await_no_rewrite(&self) -> Result<()> {
@@ -370,11 +327,11 @@ impl Node {
     }
 
     pub(super) fn signal(&self, name: &str) -> Result<()> {
-        self.server().signal(name)
+        self.inner.server()?.signal(name)
     }
 
     fn signal_and_wait(&mut self, end: End) -> Result<()> {
-        let server = self.server_mut();
+        let server = self.inner.server_mut()?;
         let expected = match end {
             End::Kill => server.send_kill().map(|()| 128 + 9)?,
             End::Stop => server.signal("TERM").map(|()| 0)?,
@@ -400,7 +357,7 @@ impl Node {
     /// Starts the server again with its files, and waits until it has loaded them.
     pub(super) fn start_again(&mut self) -> Result<()> {
         self.respawn()?;
-        let server = self.server_mut();
+        let server = self.inner.server_mut()?;
         wait_until("the start", || {
             server.assert_alive()?;
             Ok(server.log().contains("Ready to accept"))
@@ -409,9 +366,7 @@ impl Node {
 
     fn respawn(&mut self) -> Result<()> {
         self.archive_log()?;
-        let dir: TempDir = self.server.take().context("a process")?.into_dir();
-        self.server = Some(self.launch.spawn_in(dir, self.port)?);
-        Ok(())
+        self.inner.spawn()
     }
 
     /// Kills the server, and deletes all its files.

@@ -282,7 +282,10 @@ impl Scenario<'_> {
 
     fn interrupt_primary(&mut self, end: End, signals: &Signals) -> Result<Injected> {
         let primary = self.shard.primary();
-        let id = primary.info("replication", "master_replid")?;
+        let id = primary
+            .info("replication")?
+            .text("master_replid")?
+            .to_owned();
         primary.maybe_start_rewrite(&mut self.rng)?;
         signals.expect_disconnect();
         primary.end(end)?;
@@ -394,7 +397,7 @@ impl Scenario<'_> {
         let has_checkpoints = self.round.has_checkpoints();
         let primary = self.shard.primary();
         let between_cuts = if has_checkpoints {
-            primary.counter("tiered", "tiered_entries_bytes")? / 4
+            primary.info("tiered")?.number("tiered_entries_bytes")? / 4
         } else {
             MB
         };
@@ -460,15 +463,16 @@ impl Scenario<'_> {
         self.shard.replica().start_again()?;
 
         wait_until("the start of the copy", || {
-            let info = self.shard.replica().run("INFO replication")?.text();
-            let has_begun = ["master_sync_in_progress:1", "master_link_status:up"];
-            Ok(has_begun.iter().any(|line| info.contains(line)))
+            let info = self.shard.replica().info("replication")?;
+            Ok(info.number("master_sync_in_progress")? == 1
+                || info.text("master_link_status")? == "up")
         })?;
         await_writes(self.shard.primary(), 2 * LIMIT_BYTES, signals)?;
         let is_copying = self
             .shard
             .replica()
-            .info("replication", "master_link_status")?
+            .info("replication")?
+            .text("master_link_status")?
             != "up";
 
         let fast = ProxyConditions::default();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::proxy::{Direction, Proxy};
 
-use super::node::{Node, info_field, wait_for_progress, wait_until};
+use super::node::{Node, wait_for_progress, wait_until};
 use super::round::Round;
 
 /// The positions of the servers that the faults hit.
@@ -39,14 +39,14 @@ impl<'a> Shard<'a> {
             .option("repl-diskless-sync-delay", "0")
             .option("recover-from-replica", "yes")
             .option("quorum-replica-reads", "yes");
-        let mut nodes = vec![Node::start("A", launch.clone(), round)?];
+        let mut nodes = vec![Node::start("A", &launch, round)?];
 
         let mut links = Vec::new();
         for (&upstream, name) in upstreams.iter().zip(["B", "C", "D"]) {
             let proxy = Proxy::to(nodes[upstream].port())?;
             let address = format!("127.0.0.1 {}", proxy.port());
             let launch = launch.clone().option("replicaof", &address);
-            nodes.push(Node::start(name, launch, round)?);
+            nodes.push(Node::start(name, &launch, round)?);
             links.push(Link { upstream, proxy });
         }
 
@@ -149,9 +149,13 @@ impl<'a> Shard<'a> {
                 continue;
             }
             wait_until("the end of a link", || {
-                Ok(replica.info("replication", "master_link_status")? == "down")
+                Ok(replica.info("replication")?.text("master_link_status")? == "down")
             })?;
-            highest = highest.max(replica.counter("replication", "slave_read_repl_offset")?);
+            highest = highest.max(
+                replica
+                    .info("replication")?
+                    .number("slave_read_repl_offset")?,
+            );
         }
         Ok(highest)
     }
@@ -176,18 +180,18 @@ impl<'a> Shard<'a> {
             self.nodes[upstream].limits().allow_waiting_writes(written);
             self.nodes[upstream].check()?;
             self.nodes[replica].check()?;
-            let own = self.nodes[replica]
-                .run("INFO replication persistence")?
-                .text();
-            if own.contains("master_link_status:up") {
+            let own = self.nodes[replica].info("replication persistence")?;
+            if own.text("master_link_status")? == "up" {
                 return Ok(None);
             }
             meanwhile(self)?;
 
-            let served = self.nodes[upstream].run("INFO replication")?.text();
-            let is_in_resync = own.contains("master_sync_in_progress:1")
-                || own.contains("loading:1")
-                || served.contains("state=wait_bgsave");
+            let served = self.nodes[upstream].info("replication")?;
+            let is_in_resync = own.number("master_sync_in_progress")? == 1
+                || own.number("loading")? == 1
+                || served
+                    .replicas()
+                    .any(|it| it.get("state") == Some("wait_bgsave"));
             if !is_in_resync {
                 // If this thread has stalled, the replica may not have had a chance either.
                 down_time += last_look.elapsed().min(Duration::from_secs(1));
@@ -201,7 +205,7 @@ impl<'a> Shard<'a> {
             );
             // A handshake or a heartbeat is no progress.
             let carried = self.proxy(replica).carried_by_all(Direction::FromServer);
-            let loaded = info_field(&own, "loading_loaded_bytes").unwrap_or("0");
+            let loaded = own.get("loading_loaded_bytes").unwrap_or("0");
             Ok(Some((carried >> 16) + loaded.parse::<u64>()?))
         })
     }
@@ -225,7 +229,11 @@ impl<'a> Shard<'a> {
         self.await_writable()?;
 
         let position = |node: &Node| -> Result<_> {
-            Ok((node.info("replication", "master_replid")?, node.offset()?))
+            let info = node.info("replication")?;
+            Ok((
+                info.text("master_replid")?.to_owned(),
+                info.number("master_repl_offset")?,
+            ))
         };
         for replica in REPLICA..self.nodes.len() {
             wait_for_progress("a replica has all writes", || {
@@ -250,10 +258,11 @@ impl<'a> Shard<'a> {
         for member in (0..self.nodes.len()).filter(is_member) {
             let node = &self.nodes[member];
             wait_until(&format!("the vote of {}", node.name()), || {
-                let members = node.info("replication", "quorum_members")?;
+                let info = node.info("replication")?;
+                let members = info.text("quorum_members")?;
                 let is_founded = !members.starts_with('!');
-                let is_listed = members.contains(&node.info("replication", "quorum_id")?);
-                Ok(is_founded && is_listed && node.counter("replication", "quorum_has_vote")? == 1)
+                let is_listed = members.contains(info.text("quorum_id")?);
+                Ok(is_founded && is_listed && info.number("quorum_has_vote")? == 1)
             })?;
         }
         Ok(())

@@ -177,7 +177,7 @@ impl Traffic {
                     unpaged.push(key);
                 }
             }
-            deltas = node.counter("tiered", "tiered_total_deltas")?;
+            deltas = node.info("tiered")?.number("tiered_total_deltas")?;
             if unpaged.is_empty() && deltas > 0 {
                 return Ok(());
             }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, last_increment};
+use dovetail_tests::durable::{await_no_child, last_increment};
 use dovetail_tests::process::{ReservedPort, TempDir, free_port};
 use dovetail_tests::replicas::{await_cluster, await_replication, await_same_offset};
 use dovetail_tests::until;
@@ -248,7 +248,7 @@ fn backlog(how: End) -> Result<Stored> {
     // An explicit rewrite would also erase deleted values.
     primary.run("SET missed before")?;
     primary.run("CONFIG SET auto-aof-rewrite-min-size 1 auto-aof-rewrite-percentage 1")?;
-    await_field(&mut primary.client, "aof_rewrites", "1")?;
+    primary.client.await_field("aof_rewrites", "1")?;
     primary.run("CONFIG SET auto-aof-rewrite-percentage 0")?;
     await_no_child(&mut primary.client)?;
     primary.run("SET missed after")?;

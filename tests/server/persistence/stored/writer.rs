@@ -4,7 +4,7 @@ use std::env;
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_no_child, field, stop};
+use dovetail_tests::durable::{await_no_child, stop};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::setup::subject;
 use dovetail_tests::{Client, Server};
@@ -130,9 +130,7 @@ impl Writer {
 
     /// A field of `INFO`, which must exist.
     pub(super) fn info(&self, name: &str) -> Result<String> {
-        let value = field(&mut self.server.client()?, name)?;
-        ensure!(!value.is_empty(), "INFO has no {name}");
-        Ok(value)
+        Ok(self.server.client()?.info()?.text(name)?.to_owned())
     }
 
     /// Records the remaining queries, ends the server, and takes its files.
