@@ -1,13 +1,11 @@
 //! `replication-mode`: a write is acknowledged only when the promised number of copies has it.
 
-use crate::shard::{Shard, await_serving};
+use crate::shard::{Shard, await_serving, ensure_same_digests};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::field;
 use dovetail_tests::load::Load;
-use dovetail_tests::replicas::ensure_same_digests;
 use dovetail_tests::setup::Setup;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, one_poller, until};
+use dovetail_tests::{Client, one_poller};
 
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -106,9 +104,7 @@ fn requests_that_wait_too_long_fail_and_say_whether_they_may_have_had_an_effect(
     shard.reach(&[false, false]);
     send_lines(&mut client, "GET key\nSET key other\nPING\nGET key")?;
     let mut ruler = shard.servers[0].client()?;
-    until("the write", || {
-        Ok((field(&mut ruler, "rdb_changes_since_last_save")? == "2").then_some(()))
-    })?;
+    ruler.await_field("rdb_changes_since_last_save", "2")?;
     ruler.expect("CONFIG SET repl-ack-timeout-ms 1", "+OK\r\n")?;
     let replies = client.read_many(4)?;
     let texts: Vec<String> = replies.iter().map(Value::text).collect();
@@ -151,22 +147,20 @@ fn the_mode_changes_while_clients_wait(setup: &Setup) -> Result<()> {
 /// Kills the primary under load. The replica with the higher offset must have all acknowledged writes.
 fn acknowledged_writes_survive_the_death_of_the_primary(setup: &Setup) -> Result<()> {
     let shard = Shard::start(setup.launch(), "quorum")?;
-    let load = Load::on(&shard.servers[0]);
+    let load = Load::on(shard.servers[0].server()?);
     let mut client = shard.servers[0].client()?;
     let mut answered = 0;
     while answered < 300 {
         answered += 1;
         client.expect("INCR counted", &format!(":{answered}\r\n"))?;
     }
-    shard.servers[0].signal("KILL")?;
+    shard.servers[0].server()?.signal("KILL")?;
     // The connections of the clients have failed, as expected.
     drop(load.stop());
     let mut best = 0;
     for replica in &shard.servers[1..] {
         let mut client = replica.client()?;
-        until("the end of the link", || {
-            Ok((field(&mut client, "master_link_status")? == "down").then_some(()))
-        })?;
+        client.await_field("master_link_status", "down")?;
         client.expect("READONLY", "+OK\r\n")?;
         best = best.max(client.say("GET counted")?.text().parse()?);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::durable::{Findings, field};
+use dovetail_tests::durable::Findings;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, ensure_same_data, quick_replication, replicate_from,
@@ -172,7 +172,7 @@ fn a_wrong_masterauth_is_logged_and_can_be_corrected(setup: &Setup) -> Result<()
     replicate_from(&replica, primary.port())?;
     replica.wait_log("Unable to AUTH to MASTER: -WRONGPASS")?;
     let mut client = replica.client()?;
-    ensure!(field(&mut client, "master_link_status")? == "down");
+    client.info()?.expect("master_link_status", "down")?;
     client.expect("CONFIG SET masterauth right", "+OK\r\n")?;
     await_replication(&replica)
 }
@@ -267,8 +267,7 @@ fn a_replica_disconnects_from_a_silent_primary_and_reconnects(setup: &Setup) -> 
     replica.wait_log("MASTER timeout: no data nor PING received...")?;
     proxy.set(Direction::FromServer, ProxyConditions::default());
     ensure_same_data(&[&primary, &replica])?;
-    let full = field(&mut primary.client()?, "sync_full")?;
-    ensure!(full == "1", "{full} full resyncs");
+    primary.client()?.info()?.expect("sync_full", "1")?;
     Ok(())
 }
 
@@ -286,7 +285,7 @@ fn the_primary_disconnects_a_replica_that_does_not_read(setup: &Setup) -> Result
     until("the replica that does not read to be disconnected", || {
         let reply = client.call(&["SET", "key", &value])?;
         ensure!(reply.text() == "OK", "{reply}");
-        Ok((field(&mut client, "connected_slaves")? == "0").then_some(()))
+        Ok((client.info()?.number("connected_slaves")? == 0).then_some(()))
     })?;
     primary.wait_log("is over client-output-buffer-limit")?;
     replica.signal("CONT")?;

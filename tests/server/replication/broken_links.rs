@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{fill, reference_servers};
-use dovetail_tests::durable::{Findings, field, seed};
+use dovetail_tests::durable::{Findings, seed};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
 use dovetail_tests::replicas::{
@@ -48,11 +48,10 @@ fn break_link_often(primary: &Launch, replica: &Launch) -> Result<()> {
     }
     load.stop()?;
     ensure_same_data(&[&primary, &replica])?;
-    let mut client = primary.client()?;
-    let full = field(&mut client, "sync_full")?;
-    let partial = field(&mut client, "sync_partial_ok")?;
-    ensure!(full == "1", "{full} full resyncs, {partial} partial ones");
-    ensure!(partial.parse::<u32>()? >= cuts, "{partial} partial resyncs");
+    let info = primary.client()?.info()?;
+    let (full, partial) = (info.number("sync_full")?, info.number("sync_partial_ok")?);
+    ensure!(full == 1, "{full} full resyncs, {partial} partial ones");
+    ensure!(partial >= cuts, "{partial} partial resyncs");
     Ok(())
 }
 

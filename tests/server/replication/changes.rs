@@ -1,7 +1,7 @@
 //! Replication of special changes: expiry, transactions, messages, and very large values.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{Findings, field};
+use dovetail_tests::durable::Findings;
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::replicas::{
     await_same_offset, ensure_same_data, quick_replication, start_chain,
@@ -149,7 +149,7 @@ fn flushdb_swapdb_large_values_and_publish_are_replicated(setup: &Setup) -> Resu
         ensure_same_data(&[primary, replica])?;
         client.expect("FLUSHALL", "+OK\r\n")?;
         ensure_same_data(&[primary, replica])?;
-        ensure!(field(&mut replica.client()?, "db0")?.is_empty());
+        replica.client()?.expect("DBSIZE", ":0\r\n")?;
         client.expect("SET after flush", "+OK\r\n")
     })
 }
@@ -219,6 +219,6 @@ fn a_writable_replica_skips_a_new_filter_whose_key_it_has(setup: &Setup) -> Resu
         primary.expect(&format!("{add} shared"), ":1\r\n")?;
     }
     await_same_offset(&[&servers[0], &servers[1]])?;
-    ensure!(field(&mut primary, "sync_full")? == "1");
+    ensure!(primary.info()?.number("sync_full")? == 1);
     Ok(())
 }

@@ -1,11 +1,10 @@
 //! `replication-mode quorum`: a damaged file of one server does not replace acknowledged data on the others.
 
-use crate::shard::{Shard, await_field, await_serving};
+use crate::shard::{Shard, await_serving, await_value, start_elsewhere};
 use anyhow::{Result, bail, ensure};
-use dovetail_tests::durable::{aof_folder, field, start_in_dir};
-use dovetail_tests::replicas::{await_same_offset, replicate_from};
+use dovetail_tests::durable::aof_folder;
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, Server, one_poller};
+use dovetail_tests::{Launch, Node, one_poller};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -35,13 +34,13 @@ fn start(launch: Launch) -> Result<Shard> {
     let shard = Shard::start(launch, "quorum")?;
     await_no_rewrite(&shard.servers[0])?;
     shard.servers[0].client()?.expect(WRITE, OK)?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     Ok(shard)
 }
 
-fn await_no_rewrite(server: &Server) -> Result<()> {
-    await_field(server, "aof_rewrite_scheduled", |value| value == "0")?;
-    await_field(server, "aof_rewrite_in_progress", |value| value == "0")
+fn await_no_rewrite(server: &Node) -> Result<()> {
+    server.await_field("aof_rewrite_scheduled", "0")?;
+    server.await_field("aof_rewrite_in_progress", "0")
 }
 
 /// The file of the AOF in `dir` whose name contains `kind` and that has `VALUE`, and the offset of that.
@@ -61,16 +60,15 @@ fn find_value(dir: &Path, kind: &str) -> Result<(PathBuf, usize)> {
 }
 
 /// Kills `server`, flips a bit of `VALUE` in a file of this `kind`, and checks that the server does not start with it.
-fn ensure_damage_is_noticed(launch: &Launch, server: Server, kind: &str) -> Result<()> {
-    let port = server.port();
-    let dir = server.into_dir();
-    let (path, offset) = find_value(dir.path(), kind)?;
+fn ensure_damage_is_noticed(server: &mut Node, kind: &str) -> Result<()> {
+    server.kill()?;
+    let (path, offset) = find_value(server.dir(), kind)?;
     let mut bytes = fs::read(&path)?;
     bytes[offset] ^= 8;
     fs::write(path, bytes)?;
 
-    let mut server = launch.spawn_in(dir, port)?;
-    ensure!(server.wait_exit()? != 0, "{}", server.log());
+    server.spawn()?;
+    ensure!(server.server_mut()?.wait_exit()? != 0, "{}", server.log());
     let log = server.log();
     let reason = log.lines().last().unwrap_or_default();
     ensure!(
@@ -82,32 +80,31 @@ fn ensure_damage_is_noticed(launch: &Launch, server: Server, kind: &str) -> Resu
 
 fn a_flipped_bit_in_the_aof_stops_the_start(setup: &Setup) -> Result<()> {
     let mut shard = start(with_aof(setup))?;
-    ensure_damage_is_noticed(&shard.launch, shard.servers.remove(0), ".incr.")
+    ensure_damage_is_noticed(&mut shard.servers[0], ".incr.")
 }
 
 fn a_flipped_bit_in_a_base_file_stops_the_start(setup: &Setup) -> Result<()> {
     for preamble in ["yes", "no"] {
         let launch = with_aof(setup).option("aof-use-rdb-preamble", preamble);
         let mut shard = start(launch)?;
-        let primary = shard.servers.remove(0);
+        let primary = &mut shard.servers[0];
 
         primary.client()?.say("BGREWRITEAOF")?;
-        await_no_rewrite(&primary)?;
-        ensure_damage_is_noticed(&shard.launch, primary, ".base.")?;
+        await_no_rewrite(primary)?;
+        ensure_damage_is_noticed(primary, ".base.")?;
     }
     Ok(())
 }
 
 fn a_primary_with_a_truncated_aof_gets_the_writes_back(setup: &Setup) -> Result<()> {
     let mut shard = start(with_aof(setup))?;
-    let port = shard.servers[0].port();
-    let dir = shard.servers.remove(0).into_dir();
-    let (path, offset) = find_value(dir.path(), ".incr.")?;
+    let primary = &mut shard.servers[0];
+    primary.kill()?;
+    let (path, offset) = find_value(primary.dir(), ".incr.")?;
     fs::write(&path, &fs::read(&path)?[..offset])?;
 
-    let mut primary = shard.launch.spawn_in(dir, port)?;
-    primary.wait_ready()?;
-    await_serving(&primary)?;
+    primary.restart()?;
+    await_serving(primary)?;
     primary
         .client()?
         .expect("GET balance", "$10\r\n1000-coins\r\n")
@@ -116,22 +113,22 @@ fn a_primary_with_a_truncated_aof_gets_the_writes_back(setup: &Setup) -> Result<
 fn a_member_is_not_durable_while_its_aof_lacks_a_full_resync(setup: &Setup) -> Result<()> {
     let mut shard = Shard::start(with_aof(setup), "quorum")?;
     drop(shard.servers.remove(2));
-    let mut member = shard.launch.start()?;
+    let member = Node::start(&shard.launch)?;
 
     // No new AOF can begin while a file stands in place of its directory.
     let (folder, moved) = (aof_folder(member.dir()), member.dir().join("moved"));
     fs::rename(&folder, &moved)?;
     fs::write(&folder, "")?;
-    replicate_from(&member, shard.servers[0].port())?;
-    member.wait_log("Can't begin a new AOF after a full resync")?;
-    await_field(&member, "quorum_complete", |value| value == "1")?;
+    member.follow(shard.servers[0].public_address())?;
+    member.await_log("Can't begin a new AOF after a full resync")?;
+    member.await_field("quorum_complete", "1")?;
     shard.servers[0].client()?.expect(WRITE, OK)?;
-    await_same_offset(&[&shard.servers[0], &member])?;
-    ensure!(field(&mut member.client()?, "quorum_durable")? == "0");
+    shard.servers[0].await_replicas(&[&member])?;
+    ensure!(member.info()?.number("quorum_durable")? == 0);
 
     fs::remove_file(&folder)?;
     fs::rename(&moved, &folder)?;
-    await_field(&member, "quorum_durable", |value| value == "1")?;
+    member.await_field("quorum_durable", "1")?;
     Ok(())
 }
 
@@ -141,7 +138,7 @@ fn a_member_with_a_truncated_aof_has_no_vote(setup: &Setup) -> Result<()> {
         let mut shard = Shard::start(with_aof(setup), "quorum")?;
         for server in &shard.servers {
             await_no_rewrite(server)?;
-            await_field(server, "quorum_durable", |value| value == "1")?;
+            server.await_field("quorum_durable", "1")?;
         }
 
         // Only two servers get the write. Then they crash, and one loses it.
@@ -153,19 +150,19 @@ fn a_member_with_a_truncated_aof_has_no_vote(setup: &Setup) -> Result<()> {
         fs::write(&path, &fs::read(&path)?[..offset])?;
 
         // The second start finds an AOF without a torn end.
-        let nominee = start_in_dir(&shard.launch, truncated)?;
-        let nominee = start_in_dir(&shard.launch, nominee.into_dir())?;
-        ensure!(field(&mut nominee.client()?, "quorum_complete")? == "0");
+        let nominee = start_elsewhere(&shard.launch, truncated)?;
+        let nominee = start_elsewhere(&shard.launch, nominee.into_dir())?;
+        ensure!(nominee.info()?.number("quorum_complete")? == 0);
 
         // The two servers without the write are no majority.
         let primary = format!("127.0.0.1 {}", nominee.port());
         let following = shard.launch.clone().option("replicaof", &primary);
-        let behind = start_in_dir(&following, behind)?;
-        ensure!(field(&mut behind.client()?, "quorum_complete")? == "1");
-        await_field(&behind, "quorum_epoch", |epoch| epoch != "1")?;
-        ensure!(field(&mut nominee.client()?, "quorum_state")? != "primary");
+        let behind = start_elsewhere(&following, behind)?;
+        ensure!(behind.info()?.number("quorum_complete")? == 1);
+        await_value(&behind, "quorum_epoch", |epoch| epoch != "1")?;
+        ensure!(nominee.info()?.text("quorum_state")? != "primary");
 
-        let _intact = start_in_dir(&following, intact)?;
+        let _intact = start_elsewhere(&following, intact)?;
         await_serving(&nominee)?;
         let mut client = nominee.client()?;
         client.expect("GET balance", "$10\r\n1000-coins\r\n")?;
@@ -175,7 +172,7 @@ fn a_member_with_a_truncated_aof_has_no_vote(setup: &Setup) -> Result<()> {
 
 fn switching_to_quorum_protects_the_data_that_are_there(setup: &Setup) -> Result<()> {
     let launch = with_aof(setup);
-    let server = launch.start()?;
+    let mut server = Node::start(&launch)?;
     await_no_rewrite(&server)?;
     let mut client = server.client()?;
     client.expect(WRITE, OK)?;
@@ -184,11 +181,9 @@ fn switching_to_quorum_protects_the_data_that_are_there(setup: &Setup) -> Result
         .say("CONFIG SET replication-mode quorum aof-checksum no")?
         .text();
     ensure!(reply.contains("without checksums"), "{reply}");
-    let rewrites: u64 = field(&mut client, "aof_rewrites")?.parse()?;
+    let rewrites = client.info()?.number("aof_rewrites")?;
     client.expect("CONFIG SET replication-mode quorum", OK)?;
-    await_field(&server, "aof_rewrites", |count| {
-        count.parse() == Ok(rewrites + 1)
-    })?;
+    server.await_field("aof_rewrites", &(rewrites + 1).to_string())?;
     await_no_rewrite(&server)?;
 
     let reply = client.say("CONFIG SET aof-checksum no")?.text();
@@ -197,5 +192,5 @@ fn switching_to_quorum_protects_the_data_that_are_there(setup: &Setup) -> Result
         "CONFIG GET aof-checksum",
         "*2\r\n$12\r\naof-checksum\r\n$3\r\nyes\r\n",
     )?;
-    ensure_damage_is_noticed(&launch, server, ".base.")
+    ensure_damage_is_noticed(&mut server, ".base.")
 }

@@ -1,11 +1,11 @@
 //! `quorum-discovery-port`: a second port, on which a member passes for a sentinel.
 
+use crate::members::patient;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::certificates::Certificates;
-use dovetail_tests::durable::field;
 use dovetail_tests::process::free_port;
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Address, Client, Launch, Server, Value, one_poller, until};
+use dovetail_tests::{Address, Client, Launch, Members, Node, Value, one_poller, until};
 use std::net::SocketAddr;
 
 one_poller! {
@@ -16,13 +16,12 @@ one_poller! {
 
 const ROLE: &str = "*2\r\n$8\r\nsentinel\r\n*1\r\n$8\r\nmymaster\r\n";
 
-fn member(launch: Launch, ports: [u16; 3], discovery_port: u16) -> Launch {
-    let members = ports.map(|port| format!("127.0.0.1:{port}"));
-    launch
-        .option("quorum-members", &members.join(" "))
-        .option("quorum-election-timeout-ms", "10000")
-        .option("repl-ack-timeout-ms", "1000000")
-        .option("quorum-discovery-port", &discovery_port.to_string())
+/// Three members, none of which runs yet. The first has this discovery port.
+fn three_members(launch: Launch, discovery_port: u16) -> Result<Vec<Node>> {
+    let mut nodes = Node::several(&patient(launch), 3)?;
+    nodes[0].set_option("quorum-discovery-port", &discovery_port.to_string());
+    Members::configure(&mut nodes);
+    Ok(nodes)
 }
 
 /// The ports in the reply to SENTINEL SENTINELS.
@@ -33,13 +32,11 @@ fn other_sentinels(client: &mut Client) -> Result<Vec<u16>> {
 }
 
 fn the_discovery_port_passes_for_a_sentinel_and_serves_no_data(setup: &Setup) -> Result<()> {
-    let ports = [free_port()?, free_port()?, free_port()?];
-    let discovery_ports = [free_port()?, free_port()?, 0];
-    let mut servers = Vec::new();
-    for (port, discovery_port) in ports.into_iter().zip(discovery_ports) {
-        servers.push(member(setup.launch(), ports, discovery_port).spawn(port)?);
-    }
-    servers.iter_mut().try_for_each(Server::wait_ready)?;
+    let discovery_ports = [free_port()?, free_port()?];
+    let mut nodes = three_members(setup.launch(), discovery_ports[0])?;
+    nodes[1].set_option("quorum-discovery-port", &discovery_ports[1].to_string());
+    let servers = Members::of(nodes)?.nodes;
+    let ports: Vec<u16> = servers.iter().map(Node::port).collect();
 
     let mut client = Client::connect(&Address::local(discovery_ports[0]))?;
     let primary: u16 = until("a primary", || {
@@ -51,11 +48,9 @@ fn the_discovery_port_passes_for_a_sentinel_and_serves_no_data(setup: &Setup) ->
     ensure!(ports.contains(&primary));
 
     client.expect("ROLE", ROLE)?;
-    let info = client.say("INFO")?.text();
-    ensure!(
-        info.contains("redis_mode:sentinel") && !info.contains("role:"),
-        "{info}"
-    );
+    let info = client.info_of("default")?;
+    info.expect("redis_mode", "sentinel")?;
+    ensure!(info.get("role").is_none(), "{info}");
     let hello = client.say("HELLO")?.items().context("a map")?;
     let words: Vec<String> = hello[..10].iter().map(Value::text).collect();
     ensure!(words[8..] == ["mode", "sentinel"], "{words:?}");
@@ -67,7 +62,7 @@ fn the_discovery_port_passes_for_a_sentinel_and_serves_no_data(setup: &Setup) ->
             && other_sentinels(&mut ordinary)? == ports[1..];
         Ok(is_complete.then_some(()))
     })?;
-    ensure!(field(&mut ordinary, "redis_mode")? == "standalone");
+    ordinary.info()?.expect("redis_mode", "standalone")?;
 
     for request in [
         "GET k",
@@ -88,11 +83,15 @@ fn the_discovery_port_passes_for_a_sentinel_and_serves_no_data(setup: &Setup) ->
 
 fn the_discovery_port_uses_the_password_and_the_tls_of_the_members(setup: &Setup) -> Result<()> {
     let certificates = Certificates::new()?;
-    let tls_ports = [free_port()?, free_port()?, free_port()?];
-    let discovery_port = free_port()?;
-    let launch = member(setup.launch(), tls_ports, discovery_port).option("tls-replication", "yes");
-    let server = certificates.serve(launch, tls_ports[0]).start()?;
-    server
+    let (tls_port, discovery_port) = (free_port()?, free_port()?);
+    let launch = certificates
+        .serve(setup.launch(), tls_port)
+        .option("tls-replication", "yes");
+    let mut nodes = three_members(launch, discovery_port)?;
+    nodes[0].set_public_address(SocketAddr::from(([127, 0, 0, 1], tls_port)));
+    Members::configure(&mut nodes);
+    nodes[0].restart()?;
+    nodes[0]
         .client()?
         .expect("CONFIG SET requirepass secret", "+OK\r\n")?;
 
@@ -104,10 +103,10 @@ fn the_discovery_port_uses_the_password_and_the_tls_of_the_members(setup: &Setup
 }
 
 fn without_a_primary_only_the_discovery_port_hangs_up_on_hello(setup: &Setup) -> Result<()> {
-    let ports = [free_port()?, free_port()?, free_port()?];
     let discovery_port = free_port()?;
-    let mut alone = member(setup.launch(), ports, discovery_port).spawn(ports[0])?;
-    alone.wait_ready()?;
+    let mut nodes = three_members(setup.launch(), discovery_port)?;
+    let alone = &mut nodes[0];
+    alone.restart()?;
 
     let mut client = Client::connect(&Address::local(discovery_port))?;
     client.expect("ROLE", ROLE)?;

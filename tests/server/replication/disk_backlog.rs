@@ -1,9 +1,7 @@
 //! After a crash or a long outage of either side, a replica resumes from the backlog on disk.
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::{
-    aof_folder, await_field, await_no_child, field, last_increment, stop,
-};
+use dovetail_tests::durable::{aof_folder, await_no_child, last_increment, stop};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_data, ensure_same_digests};
@@ -115,13 +113,11 @@ fn write(primary: &Server) -> Result<()> {
 }
 
 fn ensure_full_resyncs(primary: &Server, expected: &str) -> Result<()> {
-    let count = field(&mut primary.client()?, "sync_full")?;
-    ensure!(
-        count == expected,
-        "{count} full resyncs:\n{}",
-        primary.log()
-    );
-    Ok(())
+    primary
+        .client()?
+        .info()?
+        .expect("sync_full", expected)
+        .with_context(|| primary.log())
 }
 
 /// Checks that `replica` catches up from disk, and that `primary` has served only `earlier` full resyncs.
@@ -201,7 +197,7 @@ fn a_member_of_a_quorum_resumes_from_disk(setup: &Setup) -> Result<()> {
     write(&primary)?;
     rewrite(&primary)?;
     write(&primary)?;
-    let earlier = field(&mut primary.client()?, "sync_full")?;
+    let earlier = primary.client()?.info()?.text("sync_full")?.to_owned();
     let second = bring_back(&launch, &primary)?;
     ensure_same_digests(&[&primary, &second])?;
     ensure_served_from_disk(&primary, &earlier)?;
@@ -298,13 +294,13 @@ fn the_writes_during_a_full_resync_come_from_the_aof(setup: &Setup) -> Result<()
     let mut client = primary.client()?;
     client.say("BGREWRITEAOF")?;
     write(&primary)?;
-    ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
-    ensure!(field(&mut client, "repl_backlog_histlen")?.parse::<u64>()? < 100_000);
+    ensure!(client.info()?.number("aof_rewrite_scheduled")? == 1);
+    ensure!(client.info()?.number("repl_backlog_histlen")? < 100_000);
 
     replica.signal("CONT")?;
     ensure_same_digests(&[&primary, &replica])?;
-    ensure!(field(&mut client, "sync_full")? == "1");
-    await_field(&mut client, "aof_rewrite_scheduled", "0")
+    ensure!(client.info()?.number("sync_full")? == 1);
+    client.await_field("aof_rewrite_scheduled", "0")
 }
 
 fn rewrites_do_not_wait_for_a_replica_forever(setup: &Setup) -> Result<()> {
@@ -315,7 +311,7 @@ fn rewrites_do_not_wait_for_a_replica_forever(setup: &Setup) -> Result<()> {
     client.say("BGREWRITEAOF")?;
     until("the writes are larger than the dataset", || {
         write(&primary)?;
-        Ok((field(&mut client, "aof_rewrite_scheduled")? == "0").then_some(()))
+        Ok((client.info()?.number("aof_rewrite_scheduled")? == 0).then_some(()))
     })?;
     await_no_child(&mut client)?;
 
@@ -351,12 +347,12 @@ fn another_full_resync_does_not_let_rewrites_wait_longer(setup: &Setup) -> Resul
         await_lines("so it will get them from the AOF", attempt)?;
 
         client.say("BGREWRITEAOF FAST")?;
-        ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
+        ensure!(client.info()?.number("aof_rewrite_scheduled")? == 1);
         for _ in 0..19 {
             write(&primary)?;
         }
     }
-    await_field(&mut client, "aof_rewrite_scheduled", "0")
+    client.await_field("aof_rewrite_scheduled", "0")
 }
 
 fn published_messages_stay_off_the_disk(setup: &Setup) -> Result<()> {
@@ -402,7 +398,7 @@ fn an_erasure_costs_an_absent_replica_a_full_resync(setup: &Setup) -> Result<()>
     let primary = launch.start()?;
     let bring_back = crash(start_replica(&launch, &primary)?);
     let mut client = primary.client()?;
-    await_field(&mut client, "connected_slaves", "0")?;
+    client.await_field("connected_slaves", "0")?;
     write(&primary)?;
     rewrite(&primary)?;
     await_kept_files(&primary, 1)?;
@@ -429,7 +425,7 @@ fn with_waiting_erasure(setup: &Setup) -> Result<(Server, Server)> {
         client.call(&["SET", "key", &value])?;
     }
     client.say("BGREWRITEAOF")?;
-    await_field(&mut client, "aof_last_erasure_status", "waiting")?;
+    client.await_field("aof_last_erasure_status", "waiting")?;
     ensure!(kept_files(primary.dir())?.len() == 1);
     Ok((primary, replica))
 }
@@ -501,7 +497,7 @@ fn a_failed_manual_snapshot_leaves_the_backlog_alone(setup: &Setup) -> Result<()
     await_no_child(&mut client)?;
     client.expect("CONFIG SET dbfilename blocked.rdb", OK)?;
     client.say("BGSAVE")?;
-    await_field(&mut client, "rdb_last_bgsave_status", "err")?;
+    client.await_field("rdb_last_bgsave_status", "err")?;
 
     write(&primary)?;
     rewrite(&primary)?;
@@ -593,7 +589,7 @@ fn replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own(
 
         let follow = format!("REPLICAOF 127.0.0.1 {}", promoted.port());
         primary.client()?.expect(&follow, OK)?;
-        await_field(&mut primary.client()?, "master_link_status", "up")?;
+        primary.client()?.await_field("master_link_status", "up")?;
         ensure_same_data(&[&promoted, &primary])?;
         ensure_full_resyncs(&promoted, "1")?;
     }
@@ -613,7 +609,7 @@ fn replicas_resume_from_a_promoted_replica_that_has_only_allowed_writes(
     promoted.client()?.expect("REPLICAOF NO ONE", OK)?;
     let follow = format!("REPLICAOF 127.0.0.1 {}", promoted.port());
     primary.client()?.expect(&follow, OK)?;
-    await_field(&mut primary.client()?, "master_link_status", "up")?;
+    primary.client()?.await_field("master_link_status", "up")?;
     ensure_same_data(&[&promoted, &primary])?;
     ensure_full_resyncs(&promoted, "0")
 }

@@ -1,12 +1,13 @@
 //! `quorum-members`: three processes elect their primary, and tell clients where it is.
 
-use crate::shard::await_field;
-use anyhow::{Context as _, Result, ensure};
+use crate::members::{await_primary, list, patient, settle, start_unannounced};
+use anyhow::{Result, ensure};
 use dovetail_tests::certificates::Certificates;
-use dovetail_tests::durable::{await_no_child, field};
+use dovetail_tests::durable::await_no_child;
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Address, Client, Launch, Server, Value, one_poller, until};
+use dovetail_tests::{Address, Client, Launch, Members, Node, Value, one_poller, until};
+use std::net::Ipv4Addr;
 
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -33,96 +34,44 @@ one_poller! {
 const OK: &str = "+OK\r\n";
 const ANN: &str = "$3\r\nann\r\n";
 
-struct Members {
-    launch: Launch,
-    servers: Vec<Server>,
+/// Starts three members with a key. The first is the primary.
+fn start(launch: Launch) -> Result<Members> {
+    let mut members = Members::start(&patient(launch), 3)?;
+    settle(&mut members)?;
+    members.nodes[0].client()?.expect("SET owner ann", OK)?;
+    Ok(members)
 }
 
-impl Members {
-    /// Starts three members, and returns when all can vote and the first is the primary.
-    fn start(launch: Launch) -> Result<Self> {
-        let ports = [free_port()?, free_port()?, free_port()?];
-        let launch = with_members(launch, &ports);
-        let start = |port| {
-            let mut server = launch.spawn(port)?;
-            server.wait_ready()?;
-            Ok(server)
-        };
-        let servers = ports.into_iter().map(start).collect::<Result<_>>()?;
-
-        let mut members = Self { launch, servers };
-        members.settle()?;
-        members.servers[0].client()?.expect("SET owner ann", OK)?;
-        Ok(members)
+/// Starts three members that know only each other's TLS ports. The test itself uses the plain ones.
+fn start_with_tls(launch: Launch, certificates: &Certificates) -> Result<Members> {
+    let launch = patient(launch).option("tls-replication", "yes");
+    let mut nodes = Vec::new();
+    for _ in 0..3 {
+        let tls_port = free_port()?;
+        let mut node = Node::new(&certificates.serve(launch.clone(), tls_port))?;
+        node.set_public_address((Ipv4Addr::LOCALHOST, tls_port).into());
+        nodes.push(node);
     }
-
-    /// Waits until all servers have a vote and name the same primary, and moves that to the front.
-    fn settle(&mut self) -> Result<()> {
-        let servers = &self.servers;
-        let found = until("one primary", || {
-            let mut named = Vec::new();
-            for server in servers {
-                named.push(port_named_by_voter(server)?);
-            }
-            let is_named = |server: &Server| named.iter().all(|port| *port == Some(server.port()));
-            Ok(servers.iter().position(is_named))
-        });
-
-        let primary = found.with_context(|| tail(&servers[0].log()))?;
-        self.servers.swap(0, primary);
-        Ok(())
-    }
+    start_unannounced(nodes, "127.0.0.1")
 }
 
-/// The timeout is so long that a slow machine causes no failover. The exit of a process needs no timeout.
-fn with_members(launch: Launch, ports: &[u16]) -> Launch {
-    launch
-        .without("quorum-members")
-        .option("quorum-members", &list(ports))
-        .option("quorum-election-timeout-ms", "10000")
-        .option("repl-ack-timeout-ms", "1000000")
-}
-
-fn list(ports: &[u16]) -> String {
-    let members: Vec<_> = ports
-        .iter()
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
-    members.join(" ")
-}
-
-fn named_port(member: &Server) -> Result<Option<u16>> {
-    let reply = member
-        .client()?
-        .say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
-    Ok(match reply {
-        Value::Array(address) => Some(address[1].text().parse()?),
-        _ => None,
-    })
-}
-
-/// The port of the primary that `member` names. `None` until the member has a vote.
-fn port_named_by_voter(member: &Server) -> Result<Option<u16>> {
-    let has_vote = field(&mut member.client()?, "quorum_has_vote").is_ok_and(|vote| vote == "1");
-    Ok(named_port(member)?.filter(|_| has_vote))
-}
-
-fn kill(mut server: Server) -> Result<Server> {
-    server.send_kill()?;
-    server.wait_exit()?;
-    Ok(server)
+/// Kills a member, and takes it out of the group.
+fn kill(members: &mut Members, index: usize) -> Result<Node> {
+    let mut member = members.nodes.remove(index);
+    member.kill()?;
+    Ok(member)
 }
 
 fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch())?;
-    let mut subscriber = members.servers[1].client()?;
+    let mut members = start(setup.launch())?;
+    let mut subscriber = members.nodes[1].client()?;
     subscriber.say("SUBSCRIBE +switch-master")?;
 
-    let old = kill(members.servers.remove(0))?;
+    let mut old = kill(&mut members, 0)?;
     let old_port = old.port();
-    members.settle()?;
-    let new_port = members.servers[0].port();
-    members.servers[0].client()?.expect("GET owner", ANN)?;
+    settle(&mut members)?;
+    let new_port = members.nodes[0].port();
+    members.nodes[0].client()?.expect("GET owner", ANN)?;
 
     let message = subscriber.read()?.encode();
     let switch = format!("mymaster 127.0.0.1 {old_port} 127.0.0.1 {new_port}\r\n");
@@ -131,19 +80,13 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
         "{}",
         message.escape_ascii()
     );
-    until("the alert", || {
-        Ok(members.servers[0]
-            .log()
-            .contains("Alert (members-down)")
-            .then_some(()))
-    })?;
+    members.nodes[0].await_log("Alert (members-down)")?;
 
-    let mut returned = members.launch.spawn_in(old.into_dir(), old_port)?;
-    returned.wait_ready()?;
-    members.servers.push(returned);
-    members.settle()?;
+    old.restart()?;
+    members.nodes.push(old);
+    settle(&mut members)?;
     ensure!(
-        members.servers[0].port() == new_port,
+        members.nodes[0].port() == new_port,
         "the old primary has deposed the new one"
     );
     Ok(())
@@ -151,9 +94,9 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
 
 /// Starts three members, and gives the primary a snapshot of 6,000 keys with a kilobyte each.
 fn members_with_data(setup: &Setup) -> Result<Members> {
-    let members = Members::start(setup.launch().option("rdbcompression", "no"))?;
+    let members = start(setup.launch().option("rdbcompression", "no"))?;
     let fill = "for key = 1, 6000 do redis.call('SETRANGE', key, 1024, 'x') end";
-    let mut writer = members.servers[0].client()?;
+    let mut writer = members.nodes[0].client()?;
     ensure!(!writer.call(&["EVAL", fill, "0"])?.is_error());
     until("a rewrite is accepted", || {
         Ok((!writer.say("BGREWRITEAOF")?.is_error()).then_some(()))
@@ -166,18 +109,16 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
     let mut members = members_with_data(setup)?;
 
     // The former primary needs ten minutes for its keys, so only the others can tell it who has replaced it.
-    let old = kill(members.servers.remove(0))?;
-    members.settle()?;
+    let mut loading = kill(&mut members, 0)?;
+    settle(&mut members)?;
     let discovery_port = free_port()?;
-    let slowly = (members.launch.clone())
-        .option("quorum-discovery-port", &discovery_port.to_string())
-        .option("key-load-delay", "100000")
-        .option("loading-process-events-interval-bytes", "1024");
-    let port = old.port();
-    let loading = slowly.spawn_in(old.into_dir(), port)?;
+    loading.set_option("quorum-discovery-port", &discovery_port.to_string());
+    loading.set_option("key-load-delay", "100000");
+    loading.set_option("loading-process-events-interval-bytes", "1024");
+    loading.spawn()?;
     let mut client = until("a connection", || Ok(loading.client().ok()))?;
 
-    let [primary, replica] = [0, 1].map(|index| members.servers[index].port());
+    let [primary, replica] = [0, 1].map(|index| members.nodes[index].port());
     let questions = [
         ("GET-MASTER-ADDR-BY-NAME mymaster", primary),
         ("MASTER mymaster", primary),
@@ -202,8 +143,8 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
     let mut subscriber = loading.client()?;
     subscriber.say("SUBSCRIBE +switch-master")?;
     until("a planned failover", || {
-        let mut leaving = members.servers[0].client()?;
-        if field(&mut leaving, "role")? == "master" {
+        let mut leaving = members.nodes[0].client()?;
+        if leaving.info()?.text("role")? == "master" {
             leaving.say("SENTINEL FAILOVER mymaster")?;
         }
         let named = client.say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
@@ -214,7 +155,7 @@ fn a_member_describes_the_shard_while_it_loads(setup: &Setup) -> Result<()> {
     })?;
     ensure!(subscriber.read()?.to_string().contains("+switch-master"));
 
-    ensure!(field(&mut client, "loading")? == "1");
+    ensure!(client.info()?.number("loading")? == 1);
     Ok(())
 }
 
@@ -222,120 +163,93 @@ fn a_member_without_news_answers_between_the_slow_steps_of_its_load(setup: &Setu
     let mut members = members_with_data(setup)?;
 
     // The others cannot log in, as if each attempt timed out. The load takes 50 minutes, in steps of half a second.
-    let old = kill(members.servers.remove(0))?;
-    let slowly = (members.launch.clone())
-        .option("requirepass", "example")
-        .option("key-load-delay", "500000")
-        .option("loading-process-events-interval-bytes", "1024");
-    let port = old.port();
-    let loading = slowly.spawn_in(old.into_dir(), port)?;
+    let mut loading = kill(&mut members, 0)?;
+    loading.set_option("requirepass", "example");
+    loading.set_option("key-load-delay", "500000");
+    loading.set_option("loading-process-events-interval-bytes", "1024");
+    loading.spawn()?;
     let mut client = until("a connection", || Ok(loading.client().ok()))?;
     client.expect("AUTH example", OK)?;
 
     let unknown = "-IDONTKNOW This member knows no primary. Ask another member\r\n";
     client.expect("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", unknown)?;
-    ensure!(field(&mut client, "loading")? == "1");
+    ensure!(client.info()?.number("loading")? == 1);
     Ok(())
 }
 
 fn members_save_without_a_fork(setup: &Setup) -> Result<()> {
-    let members = Members::start(setup.launch().without("snapshot-method"))?;
-    for server in &members.servers {
+    let members = start(setup.launch().without("snapshot-method"))?;
+    for server in &members.nodes {
         let mut client = server.client()?;
         until("a rewrite is accepted", || {
             Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
         })?;
         await_no_child(&mut client)?;
-        ensure!(field(&mut client, "total_forks")? == "0");
+        ensure!(client.info()?.number("total_forks")? == 0);
     }
     Ok(())
 }
 
 fn members_elect_and_fail_over_with_tls(setup: &Setup) -> Result<()> {
-    // The members know only each other's TLS ports. The test itself uses the plain ones.
     let certificates = Certificates::new()?;
-    let tls_ports = [free_port()?, free_port()?, free_port()?];
-    let launch = with_members(setup.launch(), &tls_ports)
-        .option("tls-replication", "yes")
-        .option("tls-check-hostnames", "yes");
-    let mut servers = Vec::new();
-    for port in tls_ports {
-        servers.push((port, certificates.serve(launch.clone(), port).start()?));
-    }
+    let launch = setup.launch().option("tls-check-hostnames", "yes");
+    let mut members = start_with_tls(launch, &certificates)?;
+    members.nodes[0].client()?.expect("SET owner ann", OK)?;
 
-    let await_primary = |servers: &[(u16, Server)]| {
-        until("one primary", || {
-            let mut named = Vec::new();
-            for (_, server) in servers {
-                named.push(port_named_by_voter(server)?);
-            }
-            let is_named =
-                |(port, _): &(u16, Server)| named.iter().all(|named| *named == Some(*port));
-            Ok(servers.iter().position(is_named))
-        })
-    };
-
-    let (_, primary) = servers.remove(await_primary(&servers)?);
-    primary.client()?.expect("SET owner ann", OK)?;
-    kill(primary)?;
-
-    let (_, successor) = &servers[await_primary(&servers)?];
-    successor.client()?.expect("GET owner", ANN)
+    kill(&mut members, 0)?;
+    settle(&mut members)?;
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 fn an_operator_moves_the_primary(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch())?;
+    let mut members = start(setup.launch())?;
 
     // FAILOVER goes to the primary, and SENTINEL FAILOVER to the member that is to take over.
     for asked in [0, 2] {
-        let target = &members.servers[2];
+        let target = &members.nodes[2];
         let port = target.port();
         let request = match asked {
             0 => format!("FAILOVER TO 127.0.0.1 {port}"),
             _ => "SENTINEL FAILOVER mymaster".to_owned(),
         };
-        members.servers[asked].client()?.expect(&request, OK)?;
-        await_field(target, "quorum_state", |state| state == "primary")?;
+        members.nodes[asked].client()?.expect(&request, OK)?;
+        target.await_field("quorum_state", "primary")?;
 
-        members.settle()?;
+        settle(&mut members)?;
         ensure!(
-            members.servers[0].port() == port,
+            members.nodes[0].port() == port,
             "another member has taken over"
         );
-        members.servers[0].client()?.expect("GET owner", ANN)?;
+        members.nodes[0].client()?.expect("GET owner", ANN)?;
     }
     Ok(())
 }
 
 fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch())?;
+    let mut members = start(setup.launch())?;
     // It keeps running and replicating, but is no longer listed.
-    let replaced = members.servers.remove(2);
+    let mut replaced = members.nodes.remove(2);
 
-    let ports = [
-        members.servers[0].port(),
-        members.servers[1].port(),
-        free_port()?,
-    ];
-    let mut new = with_members(members.launch.clone(), &ports).spawn(ports[2])?;
-    new.wait_ready()?;
-    for server in &members.servers {
-        let reply = server
+    members.nodes.push(Node::new(replaced.launch())?);
+    Members::configure(&mut members.nodes);
+    members.nodes[2].restart()?;
+    let list = list(&members.nodes, "127.0.0.1");
+    for member in &members.nodes[..2] {
+        let reply = member
             .client()?
-            .call(&["CONFIG", "SET", "quorum-members", &list(&ports)])?;
+            .call(&["CONFIG", "SET", "quorum-members", &list])?;
         ensure!(reply == Value::ok(), "{reply:?}");
     }
-    members.servers.push(new);
-    members.settle()?;
+    settle(&mut members)?;
 
-    kill(replaced)?;
+    replaced.kill()?;
 
     // The new member is now half of the majority.
-    let settled = field(&mut members.servers[2].client()?, "quorum_members")?;
-    await_field(&members.servers[1], "quorum_members", |now| now == settled)?;
-    kill(members.servers.remove(0))?;
-    members.settle()?;
-    members.servers[0].client()?.expect("GET owner", ANN)
+    let settled = members.nodes[2].info()?;
+    members.nodes[1].await_field("quorum_members", settled.text("quorum_members")?)?;
+    kill(&mut members, 0)?;
+    settle(&mut members)?;
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 /// Short enough to wait for, and still long enough for a slow machine.
@@ -344,118 +258,95 @@ const SHORTER_TIMEOUT: &str = "CONFIG SET quorum-election-timeout-ms 3000";
 fn a_slow_command_causes_no_failover(setup: &Setup) -> Result<()> {
     // The notices must get through TLS, and need no password.
     let certificates = Certificates::new()?;
-    let tls_ports = [free_port()?, free_port()?, free_port()?];
-    let launch = with_members(setup.launch(), &tls_ports).option("tls-replication", "yes");
-    let mut servers = Vec::new();
-    for port in tls_ports {
-        servers.push(certificates.serve(launch.clone(), port).start()?);
-    }
-    let mut clients = Vec::new();
-    for server in &servers {
-        await_field(server, "quorum_has_vote", |vote| vote == "1")?;
-        clients.push(server.client()?);
-    }
+    let members = start_with_tls(setup.launch(), &certificates)?;
+    let mut clients: Vec<Client> = members
+        .nodes
+        .iter()
+        .map(Node::client)
+        .collect::<Result<_>>()?;
     for client in &mut clients {
         client.expect(SHORTER_TIMEOUT, OK)?;
         client.expect("CONFIG SET requirepass secret", OK)?;
     }
 
-    let index = until("a primary", || {
-        let mut states = clients
-            .iter_mut()
-            .map(|client| field(client, "quorum_state"));
-        Ok(states.position(|state| state.is_ok_and(|state| state == "primary")))
-    })?;
+    let index = await_primary(&mut clients)?;
     let primary = &mut clients[index];
-    let epoch = field(primary, "quorum_epoch")?;
+    let epoch = primary.info()?.number("quorum_epoch")?;
     // The first sleep may still have begun under the longer timeout.
     for request in ["DEBUG SLEEP 1", "DEBUG SLEEP 5", "SET owner ann"] {
         primary.expect(request, OK)?;
     }
     ensure!(
-        field(primary, "quorum_epoch")? == epoch,
+        primary.info()?.number("quorum_epoch")? == epoch,
         "{}",
-        tail(&servers[index].log())
+        tail(&members.nodes[index].log())
     );
     Ok(())
 }
 
 fn a_replaced_primary_ends_its_endless_script(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch().option("busy-reply-threshold", "10"))?;
-    let old_port = members.servers[0].port();
-    let mut client = members.servers[0].client()?;
+    let mut members = start(setup.launch().option("busy-reply-threshold", "10"))?;
+    let old_port = members.nodes[0].port();
+    let mut client = members.nodes[0].client()?;
     client.expect(SHORTER_TIMEOUT, OK)?;
 
     let reply = client.call(&["EVAL_RO", "while true do end", "0"])?;
     ensure!(reply.is_error(), "{reply:?}");
-    members.servers[0].wait_log("Killing the running script")?;
-    members.settle()?;
-    ensure!(members.servers[0].port() != old_port);
-    members.servers[0].client()?.expect("GET owner", ANN)
+    members.nodes[0].await_log("Killing the running script")?;
+    settle(&mut members)?;
+    ensure!(members.nodes[0].port() != old_port);
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 fn a_single_server_becomes_a_shard_with_its_data(setup: &Setup) -> Result<()> {
-    let single = setup.launch().option("appendonly", "yes").start()?;
+    let mut single = Node::start(&setup.launch().option("appendonly", "yes"))?;
     single.client()?.expect("SET owner ann", OK)?;
-    let single = kill(single)?;
+    single.kill()?;
 
-    let ports = [free_port()?, free_port()?, single.port()];
-    let launch = with_members(setup.launch(), &ports);
-    let mut servers = vec![launch.spawn(ports[0])?, launch.spawn(ports[1])?];
-    servers.push(launch.spawn_in(single.into_dir(), ports[2])?);
-    servers.iter_mut().try_for_each(Server::wait_ready)?;
-
-    let mut members = Members { launch, servers };
-    members.settle()?;
-    kill(members.servers.remove(0))?;
-    members.settle()?;
-    members.servers[0].client()?.expect("GET owner", ANN)
+    let launch = patient(setup.launch());
+    single.set_launch(&launch);
+    let mut members = Members::of(vec![Node::new(&launch)?, Node::new(&launch)?, single])?;
+    settle(&mut members)?;
+    kill(&mut members, 0)?;
+    settle(&mut members)?;
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 fn members_that_have_reached_maxclients_still_fail_over(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch().option("maxclients-reserved", "0"))?;
-    let primary = members.servers.remove(0);
+    let mut members = start(setup.launch().option("maxclients-reserved", "0"))?;
     let mut clients = Vec::new();
-    for replica in &members.servers {
+    for replica in &members.nodes[1..] {
         let mut client = replica.client()?;
         client.expect("CONFIG SET maxclients 1", OK)?;
         clients.push(client);
     }
 
-    kill(primary)?;
-    until("a new primary", || {
-        let mut states = clients
-            .iter_mut()
-            .map(|client| field(client, "quorum_state"));
-        Ok(states
-            .any(|state| state.is_ok_and(|state| state == "primary"))
-            .then_some(()))
-    })?;
+    kill(&mut members, 0)?;
+    await_primary(&mut clients)?;
     for client in &mut clients {
         client.expect("CONFIG SET maxclients 100", OK)?;
     }
-    members.settle()?;
-    members.servers[0].client()?.expect("GET owner", ANN)
+    settle(&mut members)?;
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 fn a_copy_of_the_primary_is_refused(setup: &Setup) -> Result<()> {
-    let mut members = Members::start(setup.launch())?;
-    let replaced = kill(members.servers.remove(2))?;
-    let (port, dir) = (replaced.port(), replaced.into_dir());
+    let mut members = start(setup.launch())?;
+    let mut copy = kill(&mut members, 2)?;
     std::fs::copy(
-        members.servers[0].dir().join("quorum.conf"),
-        dir.path().join("quorum.conf"),
+        members.nodes[0].dir().join("quorum.conf"),
+        copy.dir().join("quorum.conf"),
     )?;
 
-    let _copy = members.launch.spawn_in(dir, port)?;
-    for server in &mut members.servers {
-        server.wait_log("it has the same quorum ID")?;
+    copy.spawn()?;
+    for server in &members.nodes {
+        server.await_log("it has the same quorum ID")?;
     }
-    members.servers[0].client()?.expect("GET owner", ANN)
+    members.nodes[0].client()?.expect("GET owner", ANN)
 }
 
 fn directives_that_contradict_the_election_are_refused(setup: &Setup) -> Result<()> {
-    let ensure_refused = |server: &Server, words: &[&str], why: &str| -> Result<()> {
+    let ensure_refused = |server: &Node, words: &[&str], why: &str| -> Result<()> {
         let reply = server.client()?.call(words)?;
         ensure!(
             reply.is_error() && reply.text().contains(why),
@@ -464,33 +355,42 @@ fn directives_that_contradict_the_election_are_refused(setup: &Setup) -> Result<
         Ok(())
     };
 
-    let ports = [free_port()?, free_port()?, free_port()?];
-    let mut alone = with_members(setup.launch(), &ports).spawn(ports[0])?;
-    alone.wait_ready()?;
-    ensure!(named_port(&alone)?.is_none());
-    ensure_refused(&alone, &["SET", "owner", "ann"], "No majority")?;
-    ensure_refused(&alone, &["REPLICAOF", "NO", "ONE"], "Use FAILOVER")?;
+    let mut nodes = Node::several(&patient(setup.launch()), 3)?;
+    Members::configure(&mut nodes);
+    nodes[0].restart()?;
+    let alone = &nodes[0];
+    let named = alone
+        .client()?
+        .say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+    ensure!(!matches!(named, Value::Array(_)), "{named}");
+    ensure_refused(alone, &["SET", "owner", "ann"], "No majority")?;
+    ensure_refused(alone, &["REPLICAOF", "NO", "ONE"], "Use FAILOVER")?;
     ensure_refused(
-        &alone,
+        alone,
         &["CONFIG", "SET", "replication-mode", "async"],
         "needs replication-mode",
     )?;
     ensure_refused(
-        &alone,
+        alone,
         &["CONFIG", "SET", "replication-copies", "5"],
         "must not exceed",
     )?;
     ensure_refused(
-        &alone,
+        alone,
         &["CONFIG", "SET", "quorum-members", "a:1 b:2"],
         "3 to 15",
     )?;
-    ensure_refused(&alone, &["SENTINEL", "MASTER", "other"], "No such master")?;
+    ensure_refused(alone, &["SENTINEL", "MASTER", "other"], "No such master")?;
 
-    let plain = setup.launch().start()?;
+    let plain = Node::start(&setup.launch())?;
     ensure_refused(
         &plain,
-        &["CONFIG", "SET", "quorum-members", &list(&ports)],
+        &[
+            "CONFIG",
+            "SET",
+            "quorum-members",
+            &list(&nodes, "127.0.0.1"),
+        ],
         "restart",
     )?;
     ensure_refused(&plain, &["SENTINEL", "MASTERS"], "unknown command")

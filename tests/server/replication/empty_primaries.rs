@@ -2,7 +2,7 @@
 //! that. `docs/operations/lost-data.md` describes both.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, await_no_child, field, start_in_dir, stop};
+use dovetail_tests::durable::{await_no_child, start_in_dir, stop};
 use dovetail_tests::process::{Launch, TempDir};
 use dovetail_tests::programs::write_script;
 use dovetail_tests::replicas::{
@@ -129,14 +129,6 @@ pub(crate) fn start_on_copy(launch: &Launch, server: &Server) -> Result<Server> 
     start_in_dir(launch, dir)
 }
 
-fn await_alert(server: &Server, name: &str, is_wanted: bool) -> Result<()> {
-    let mut client = server.client()?;
-    until(name, || {
-        let has_alert = client.say("INFO everything")?.text().contains(name);
-        Ok((has_alert == is_wanted).then_some(()))
-    })
-}
-
 fn inode(path: &Path) -> Result<u64> {
     let file = fs::metadata(path).with_context(|| path.display().to_string())?;
     Ok(file.ino())
@@ -161,7 +153,7 @@ fn crash_and_restart(launch: &Launch, server: Server) -> Result<Server> {
 
 fn await_no_rewrite(server: &Server) -> Result<()> {
     let mut client = server.client()?;
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    client.await_field("aof_rewrite_scheduled", "0")?;
     await_no_child(&mut client)
 }
 
@@ -190,11 +182,13 @@ fn set_aside_and_restore(setup: &Setup, persistent: &Launch) -> Result<()> {
     replica.client()?.expect("DBSIZE", ":0\r\n")?;
 
     // The copy is no backup that an operator has made. It outlives new files, and the alert outlives a crash.
-    let last_backup = field(&mut replica.client()?, "hotbackup_last_time")?;
-    ensure!(["", "0"].contains(&last_backup.as_str()), "{last_backup}");
-    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    let info = replica.client()?.info()?;
+    if info.number("aof_enabled")? == 1 {
+        info.expect("hotbackup_last_time", "0")?;
+    }
+    replica.client()?.await_field("full_sync_unsaved", "0")?;
     let replica = crash_and_restart(&following(persistent, &primary), replica)?;
-    await_alert(&replica, "data-set-aside", true)?;
+    replica.client()?.await_condition("data-set-aside", true)?;
 
     let copy = start_on_copy(persistent, &replica)?;
     replicate_from(&primary, copy.port())?;
@@ -204,7 +198,7 @@ fn set_aside_and_restore(setup: &Setup, persistent: &Launch) -> Result<()> {
     replica.client()?.expect("GET k", OLD_VALUE)?;
 
     fs::remove_dir_all(replica.dir().join("set-aside"))?;
-    await_alert(&replica, "data-set-aside", false)
+    replica.client()?.await_condition("data-set-aside", false)
 }
 
 fn a_copy_that_was_set_aside_from_an_aof_can_be_restored(setup: &Setup) -> Result<()> {
@@ -221,7 +215,7 @@ fn a_current_snapshot_is_linked_and_not_saved_again(setup: &Setup) -> Result<()>
     let primary = launch.start()?;
     let replica = start_replica_with_keys(&with_save_points(setup), &primary)?;
     let mut client = replica.client()?;
-    await_field(&mut client, "rdb_saves", "1")?;
+    client.await_field("rdb_saves", "1")?;
     client.expect("SAVE", OK)?;
     // The open file keeps its number from being used again.
     let snapshot = fs::File::open(replica.dir().join("dump.rdb"))?;
@@ -326,7 +320,7 @@ fn start_with_copy(setup: &Setup, launch_replica: &Launch) -> Result<(Server, Se
     let primary = restart_empty(&launch, primary)?;
     replica.wait_log("The data of this replica are set aside")?;
     await_same_offset(&[&primary, &replica])?;
-    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    replica.client()?.await_field("full_sync_unsaved", "0")?;
     ensure!(!replica.log().contains(REMOVED), "{}", replica.log());
     Ok((primary, replica))
 }
@@ -344,7 +338,7 @@ fn a_copy_is_removed_when_a_save_needs_its_space(setup: &Setup) -> Result<()> {
     client.expect("SAVE", OK)?;
     client.expect("SAVE", OK)?;
     replica.wait_log("because a save needs their disk space")?;
-    await_alert(&replica, "data-set-aside", false)
+    replica.client()?.await_condition("data-set-aside", false)
 }
 
 fn a_copy_stays_if_the_data_compress_well_enough(setup: &Setup) -> Result<()> {
@@ -383,7 +377,7 @@ fn a_copy_is_removed_when_a_full_resync_needs_its_space(setup: &Setup) -> Result
         replicate_from(&replica, other.port())?;
         replica.wait_log("because a full resync needs their disk space")?;
         await_replication(&replica)?;
-        ensure!(field(&mut other.client()?, "sync_full")? == "1");
+        ensure!(other.client()?.info()?.number("sync_full")? == 1);
     }
     Ok(())
 }
@@ -412,13 +406,13 @@ fn a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof(setup: &Setup
     let other = other.start()?;
     other.client()?.expect("MSET x 1 y 2", OK)?;
     replicate_from(&replica, other.port())?;
-    await_field(&mut client, "loading", "1")?;
+    client.await_field("loading", "1")?;
 
     // The password keeps the replica from beginning another transfer.
     let mut admin = other.client()?;
     admin.expect("CONFIG SET requirepass unknown", OK)?;
     admin.say("CLIENT KILL TYPE replica")?;
-    await_field(&mut client, "loading", "0")?;
+    client.await_field("loading", "0")?;
 
     // The new base file never gets complete.
     client.expect(&format!("CONFIG SET rdb-key-save-delay {ENDLESS_US}"), OK)?;
@@ -485,7 +479,7 @@ fn the_replica_of_a_promoted_server_follows_it_after_both_have_restarted(
     let replica = start_replica_with_keys(&with_save_points(setup), &promoted)?;
 
     // Its snapshot tells of a promotion, but not of its own.
-    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    replica.client()?.await_field("full_sync_unsaved", "0")?;
     let dir = stop(replica)?;
     let promoted = restart_empty(&launch, promoted)?;
     let replica = start_in_dir(&persistent, dir)?;
@@ -498,7 +492,7 @@ fn a_former_primary_sets_its_data_aside_and_follows_its_successor(setup: &Setup)
     let launch = with_save_points(setup);
     let first = without_disk(setup).start()?;
     let former = start_replica_with_keys(&launch, &first)?;
-    await_field(&mut former.client()?, "full_sync_unsaved", "0")?;
+    former.client()?.await_field("full_sync_unsaved", "0")?;
     for request in ["REPLICAOF NO ONE", "SET price old", "SAVE"] {
         former.client()?.expect(request, OK)?;
     }
@@ -538,7 +532,7 @@ fn a_replica_saves_nothing_while_its_primary_cannot_serve_a_sync(setup: &Setup) 
     let launch = with_save_points(setup);
     let primary = without_disk(setup).start()?;
     let mut replica = start_replica_with_keys(&launch, &primary)?;
-    await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+    replica.client()?.await_field("full_sync_unsaved", "0")?;
 
     // After a failover, an outdated configuration can make two servers follow each other.
     let outdated = following(&without_disk(setup), &replica);
@@ -561,7 +555,7 @@ fn the_end_of_a_chain_notices_a_loss_behind_a_replica_without_persistence(
         let middle = start_replica_with_keys(&launch, &primary)?;
         let end = following(&with_aof(setup), &middle).start()?;
         await_replication(&end)?;
-        await_field(&mut end.client()?, "full_sync_unsaved", "0")?;
+        end.client()?.await_field("full_sync_unsaved", "0")?;
         if has_snapshot {
             primary.client()?.expect("SAVE", OK)?;
         }
@@ -594,7 +588,7 @@ fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     primary.wait_log("The lost data has been recovered")?;
     let mut client = primary.client()?;
     client.expect("GET k", OLD_VALUE)?;
-    await_field(&mut client, "role", "master")?;
+    client.await_field("role", "master")?;
     await_replication(&replica)?;
     ensure!(copies(&replica)?.is_empty());
     replica.client()?.expect("DBSIZE", ":3\r\n")
@@ -728,7 +722,7 @@ fn ensure_deleted_keys_stay_deleted(launch: &Launch) -> Result<()> {
     copy.signal("CONT")?;
 
     let mut client = primary.client()?;
-    await_field(&mut client, "connected_slaves", "1")?;
+    client.await_field("connected_slaves", "1")?;
     client.expect("DBSIZE", ":0\r\n")
 }
 
@@ -743,7 +737,7 @@ fn a_primary_that_has_saved_its_flush_takes_no_late_offer(setup: &Setup) -> Resu
     let primary = crash_and_restart(&launch, primary)?;
     let mut replica = primary.client()?;
     until("the time for offers to end", || {
-        let uptime: u64 = field(&mut replica, "uptime_in_seconds")?.parse()?;
+        let uptime = replica.info()?.number("uptime_in_seconds")?;
         Ok((uptime > 10).then_some(()))
     })?;
 
@@ -767,7 +761,7 @@ fn a_flush_after_the_backlog_was_freed_reaches_a_stale_replica(setup: &Setup) ->
         client.expect("CONFIG SET repl-backlog-ttl 1", "+OK\r\n")?;
         until("the end of the backlog", || {
             client.say("CLIENT KILL TYPE replica")?;
-            Ok((field(&mut client, "repl_backlog_active")? == "0").then_some(()))
+            Ok((client.info()?.number("repl_backlog_active")? == 0).then_some(()))
         })?;
         client.expect("FLUSHALL", "+OK\r\n")?;
 
@@ -801,7 +795,7 @@ fn a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client(
     replicate_from(&replica, primary.port())?;
     await_replication(&replica)?;
     let mut other = replica.client()?;
-    ensure!(field(&mut other, "role")? == "slave");
+    other.info()?.expect("role", "slave")?;
     replica.signal("STOP")?;
     client.expect("CLIENT KILL TYPE replica", ":1\r\n")?;
     for _ in 0..20 {
@@ -809,11 +803,10 @@ fn a_replica_takes_over_an_empty_dataset_if_its_primary_was_emptied_by_a_client(
     }
     client.expect("FLUSHALL", "+OK\r\n")?;
     replica.signal("CONT")?;
-    await_field(&mut other, "master_link_status", "up")?;
-    await_field(
-        &mut other,
+    other.await_field("master_link_status", "up")?;
+    other.await_field(
         "master_repl_offset",
-        &field(&mut client, "master_repl_offset")?,
+        client.info()?.text("master_repl_offset")?,
     )?;
     ensure!(copies(&replica)?.is_empty());
     other.expect("DBSIZE", ":0\r\n")

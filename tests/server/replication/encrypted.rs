@@ -1,9 +1,8 @@
 //! Replication over TLS, between Dovetail and Redis in both directions.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use dovetail_tests::certificates::Certificates;
 use dovetail_tests::dataset::{change, fill};
-use dovetail_tests::durable::field;
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::free_port;
 use dovetail_tests::replicas::{
@@ -41,11 +40,9 @@ fn replicas_follow_over_tls(setup: &Setup) -> Result<()> {
         await_replication(&replica).context(name)?;
         change(&primary)?;
         ensure_same_data(&[&primary, &replica]).context(name)?;
-        let info = primary.client()?.say("INFO replication")?.text();
-        ensure!(
-            info.contains(&format!(",port={own_port},state=online")),
-            "{name}: {info}"
-        );
+        let listed = primary.client()?.info()?.record("slave0")?;
+        listed.expect("port", &own_port.to_string()).context(name)?;
+        listed.expect("state", "online").context(name)?;
     }
     Ok(())
 }
@@ -65,7 +62,7 @@ fn a_certificate_for_another_host_is_refused_if_names_are_checked(setup: &Setup)
     replicate_from(&replica, port)?;
     replica.wait_log("the certificate of the peer is for another host name")?;
     let mut client = replica.client()?;
-    ensure!(field(&mut client, "master_link_status")? == "down");
+    client.info()?.expect("master_link_status", "down")?;
     client.expect("CONFIG SET tls-check-hostnames no", "+OK\r\n")?;
     await_replication(&replica)
 }

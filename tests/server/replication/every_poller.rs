@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use dovetail_tests::dataset::{change, fill};
-use dovetail_tests::durable::field;
 use dovetail_tests::each_poller;
 use dovetail_tests::proxy::Proxy;
 use dovetail_tests::replicas::{
@@ -29,7 +28,7 @@ fn full_resync_partial_resync_and_promotion_work(setup: &Setup) -> Result<()> {
     let large = "large".repeat(1_000_000);
     primary.client()?.call(&["SET", "large", &large])?;
     ensure_same_digests(&[&primary, &replica])?;
-    ensure!(field(&mut primary.client()?, "sync_partial_ok")? == "1");
+    ensure!(primary.client()?.info()?.number("sync_partial_ok")? == 1);
     replica.client()?.expect("REPLICAOF NO ONE", "+OK\r\n")?;
     replica.client()?.expect("SET key promoted", "+OK\r\n")?;
     replicate_from(&primary, replica.port())?;

@@ -1,13 +1,12 @@
 //! Members with a password: they prove that they know it before they get it (decision 0031).
 
-use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::durable::field;
-use dovetail_tests::process::{free_port, tail};
+use crate::members::{await_primary, patient, settle, start_unannounced};
+use anyhow::{Result, ensure};
 use dovetail_tests::proxy::Proxy;
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Client, Launch, Server, Value, one_poller, until};
+use dovetail_tests::{Client, Launch, Members, Node, Value, one_poller, until};
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 one_poller! {
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -23,76 +22,19 @@ one_poller! {
 const OK: &str = "+OK\r\n";
 const PASSWORD: &str = "of-the-administrator";
 
-/// The launch of a member. The timeouts are so long that a slow machine causes no failover.
-fn member(setup: &Setup, host: &str, listed: [u16; 3]) -> Launch {
-    let list = listed.map(|port| format!("{host}:{port}")).join(" ");
-    setup
-        .launch()
-        .option("requirepass", PASSWORD)
-        .option("quorum-members", &list)
-        .option("quorum-election-timeout-ms", "10000")
-        .option("repl-ack-timeout-ms", "1000000")
+fn with_password(setup: &Setup) -> Launch {
+    patient(setup.launch()).option("requirepass", PASSWORD)
 }
 
-fn three_ports() -> Result<[u16; 3]> {
-    Ok([free_port()?, free_port()?, free_port()?])
-}
-
-/// Starts three members. Returns when all can vote, with the primary first.
-fn start(launch: &Launch, ports: [u16; 3]) -> Result<Vec<Server>> {
-    let mut servers = Vec::new();
-    for port in ports {
-        let mut server = launch.spawn(port)?;
-        server.wait_ready()?;
-        servers.push(server);
-    }
-    settle(&mut servers)?;
-    Ok(servers)
-}
-
-fn admin(server: &Server) -> Result<Client> {
-    let mut client = server.client()?;
-    client.expect(&format!("AUTH {PASSWORD}"), OK)?;
-    Ok(client)
-}
-
-/// Waits until all `servers` can vote and one takes a write, and moves that one to the front.
-fn settle(servers: &mut [Server]) -> Result<()> {
-    let primary = until("a primary", || {
-        let mut primary = None;
-        for (index, server) in servers.iter().enumerate() {
-            let mut client = admin(server)?;
-            if !field(&mut client, "quorum_has_vote").is_ok_and(|vote| vote == "1") {
-                return Ok(None);
-            }
-            if client
-                .say("SET k v")
-                .is_ok_and(|reply| reply == Value::ok())
-            {
-                primary = Some(index);
-            }
-        }
-        Ok(primary)
-    });
-
-    let primary = primary.with_context(|| tail(&servers[0].log()))?;
-    servers.swap(0, primary);
-    Ok(())
-}
-
-fn kill(mut server: Server) -> Result<()> {
-    server.send_kill()?;
-    server.wait_exit()?;
-    Ok(())
+/// Starts three members that are listed at `host`. The first is the primary.
+fn start(launch: &Launch, host: &str) -> Result<Members> {
+    start_unannounced(Node::several(launch, 3)?, host)
 }
 
 fn a_stranger_at_a_listed_address_gets_no_password(setup: &Setup) -> Result<()> {
-    let ports = three_ports()?;
-    let mut servers = start(&member(setup, "127.0.0.1", ports), ports)?;
+    let mut servers = start(&with_password(setup), "127.0.0.1")?.nodes;
     let vacant = servers[2].port();
-    kill(servers.remove(2))?;
-
-    // With io_uring, the kernel closes the listener a moment after the process has ended.
+    servers[2].kill()?;
     let stranger = until("the port is free", || {
         Ok(TcpListener::bind(("127.0.0.1", vacant)).ok())
     })?;
@@ -117,7 +59,7 @@ fn a_stranger_at_a_listed_address_gets_no_password(setup: &Setup) -> Result<()> 
         drop(caller.read_to_end(&mut rest));
         ensure!(rest.is_empty(), "{}", rest.escape_ascii());
     }
-    admin(&servers[0])?.expect("SET k v", OK)
+    servers[0].client()?.expect("SET k v", OK)
 }
 
 /// Reads until a whole value has arrived, and returns all that has.
@@ -133,45 +75,45 @@ fn read_value(stream: &mut TcpStream) -> Result<Vec<u8>> {
 }
 
 fn members_behind_relays_prove_themselves(setup: &Setup) -> Result<()> {
-    let ports = three_ports()?;
-    let relays = [
-        Proxy::to(ports[0])?,
-        Proxy::to(ports[1])?,
-        Proxy::to(ports[2])?,
-    ];
-    let listed = relays.each_ref().map(Proxy::port);
-    let mut servers = start(&member(setup, "127.0.0.1", listed), ports)?;
+    let mut nodes = Node::several(&with_password(setup), 3)?;
+    let mut relays = Vec::new();
+    for node in &mut nodes {
+        let relay = Proxy::to(node.port())?;
+        node.set_public_address((Ipv4Addr::LOCALHOST, relay.port()).into());
+        relays.push(relay);
+    }
+    let mut members = start_unannounced(nodes, "127.0.0.1")?;
 
     // The primary hands over at the listed address. Behind NAT, the announced one leads nowhere.
-    let target = servers[1].port();
-    admin(&servers[0])?.expect(&format!("FAILOVER TO 127.0.0.1 {target}"), OK)?;
-    let index = ports
-        .iter()
-        .position(|port| *port == target)
-        .context("a member")?;
-    servers[0].wait_log(&format!("Failover target 127.0.0.1:{}", listed[index]))?;
+    let (target, listed) = (members.nodes[1].port(), members.nodes[1].public_address());
+    members.nodes[0]
+        .client()?
+        .expect(&format!("FAILOVER TO 127.0.0.1 {target}"), OK)?;
+    members.nodes[0].await_log(&format!("Failover target {listed}"))?;
     until("the new primary", || {
-        settle(&mut servers)?;
-        Ok((servers[0].port() == target).then_some(()))
+        settle(&mut members)?;
+        Ok((members.nodes[0].port() == target).then_some(()))
     })
 }
 
 fn members_change_their_password_one_at_a_time(setup: &Setup) -> Result<()> {
-    let ports = three_ports()?;
-    let launch = member(setup, "localhost", ports)
+    let launch = with_password(setup)
         .option("user", "member on >old +ping +info +replconf +psync")
         .option("masteruser", "member")
         .option("masterauth", "old");
-    let mut servers = start(&launch, ports)?;
-    let reconnect = |server: &Server| -> Result<()> {
-        admin(server)?.say("CLIENT KILL USER member")?;
+    let mut members = start(&launch, "localhost")?;
+    let servers = &members.nodes;
+    let reconnect = |server: &Node| -> Result<()> {
+        server.client()?.say("CLIENT KILL USER member")?;
         Ok(())
     };
 
     // A member that uses the new password too early is told so.
-    admin(&servers[2])?.expect("CONFIG SET masterauth new", OK)?;
+    servers[2]
+        .client()?
+        .expect("CONFIG SET masterauth new", OK)?;
     reconnect(&servers[1])?;
-    servers[2].wait_log("has not proved that it knows the password of the members: WRONGPASS")?;
+    servers[2].await_log("has not proved that it knows the password of the members: WRONGPASS")?;
     until("the alert", || {
         let log = servers[2].log();
         let mut alerts = log
@@ -185,11 +127,11 @@ fn members_change_their_password_one_at_a_time(setup: &Setup) -> Result<()> {
         "CONFIG SET masterauth new",
         "ACL SETUSER member <old",
     ] {
-        for server in &servers {
-            admin(server)?.expect(step, OK)?;
+        for server in &members.nodes {
+            server.client()?.expect(step, OK)?;
         }
-        servers.iter().try_for_each(reconnect)?;
-        settle(&mut servers)?;
+        members.nodes.iter().try_for_each(reconnect)?;
+        settle(&mut members)?;
     }
     Ok(())
 }
@@ -197,33 +139,25 @@ fn members_change_their_password_one_at_a_time(setup: &Setup) -> Result<()> {
 fn clients_cannot_use_up_the_connections_that_are_reserved_for_members(
     setup: &Setup,
 ) -> Result<()> {
-    let ports = three_ports()?;
-    let mut servers = start(&member(setup, "127.0.0.1", ports), ports)?;
-    let primary = servers.remove(0);
+    let mut servers = start(&with_password(setup), "127.0.0.1")?.nodes;
+    let mut primary = servers.remove(0);
 
     // The intruders come from the machine of a member, and never log in.
     let mut operators = Vec::new();
     let mut intruders = Vec::new();
     for server in &servers {
-        let mut operator = admin(server)?;
+        let mut operator = server.client()?;
         operator.expect("CONFIG SET maxclients 1 maxclients-reserved 0", OK)?;
         operators.push(operator);
         for _ in 0..20 {
-            let mut intruder = server.client()?;
+            let mut intruder = Client::connect(&server.address())?;
             drop(intruder.say("PING"));
             intruders.push(intruder);
         }
         // This client gets a place, as a member would.
-        admin(server)?;
+        server.client()?;
     }
 
-    kill(primary)?;
-    until("a new primary", || {
-        let mut states = operators
-            .iter_mut()
-            .map(|operator| field(operator, "quorum_state"));
-        Ok(states
-            .any(|state| state.is_ok_and(|state| state == "primary"))
-            .then_some(()))
-    })
+    primary.kill()?;
+    await_primary(&mut operators).map(drop)
 }

@@ -1,13 +1,11 @@
 //! `replication-mode quorum`: whoever is made the primary, and whatever restarts, no reply shows old data.
 
-use crate::shard::{Shard, await_field, await_serving};
+use crate::shard::{Shard, await_serving, await_value, ensure_same_digests, start_elsewhere};
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{copy_with, field, last_increment, start_in_dir, stop};
-use dovetail_tests::replicas::{
-    await_replication, await_same_offset, ensure_same_digests, replicate_from,
-};
+use dovetail_tests::durable::{copy_with, last_increment};
+use dovetail_tests::process::TempDir;
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Launch, Server, one_poller, until};
+use dovetail_tests::{Launch, Node, one_poller, until};
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
@@ -52,33 +50,30 @@ fn start(launch: Launch) -> Result<Shard> {
 }
 
 /// Makes `primary` the primary of `replicas`, as Sentinel would.
-fn nominate(primary: &Server, replicas: &[&Server]) -> Result<()> {
+fn nominate(primary: &Node, replicas: &[&Node]) -> Result<()> {
     primary.client()?.expect("REPLICAOF NO ONE", OK)?;
     replicas
         .iter()
-        .try_for_each(|it| replicate_from(it, primary.port()))
+        .try_for_each(|it| it.follow(primary.public_address()))
 }
 
-fn ensure_error(server: &Server, request: &str, beginning: &str) -> Result<()> {
+fn ensure_error(server: &Node, request: &str, beginning: &str) -> Result<()> {
     let reply = server.client()?.say(request)?.text();
     ensure!(reply.starts_with(beginning), "{request}: {reply}");
     Ok(())
 }
 
 /// Kills all servers, and starts them again with their files, each as a primary.
-fn restart_all(shard: Shard) -> Result<Vec<Server>> {
-    let stopped = shard.servers.into_iter().map(|mut server| {
-        server.send_kill()?;
-        server.wait_exit()?;
-        Ok((server.port(), server.into_dir()))
-    });
-    let stopped = stopped.collect::<Result<Vec<_>>>()?;
-    let start = |(port, dir)| {
-        let mut server = shard.launch.spawn_in(dir, port)?;
-        server.wait_ready()?;
-        Ok(server)
-    };
-    stopped.into_iter().map(start).collect()
+fn restart_all(mut shard: Shard) -> Result<Vec<Node>> {
+    shard.servers.iter_mut().try_for_each(Node::kill)?;
+    shard.servers.iter_mut().try_for_each(Node::restart)?;
+    Ok(shard.servers)
+}
+
+/// Shuts a server down, and returns its files.
+fn stop(mut server: Node) -> Result<TempDir> {
+    server.stop()?;
+    Ok(server.into_dir())
 }
 
 fn a_deposed_primary_answers_no_read(setup: &Setup) -> Result<()> {
@@ -92,7 +87,7 @@ fn a_deposed_primary_answers_no_read(setup: &Setup) -> Result<()> {
         await_serving(new)?;
         new.client()?.expect("SET owner bob", OK)?;
         reader.send(&["GET", "owner"])?;
-        replicate_from(old, new.port())?;
+        old.follow(new.public_address())?;
         let reply = reader.read()?.text();
         ensure!(reply.starts_with("READONLY "), "lease {lease}: {reply}");
         let mut reader = old.client()?;
@@ -111,21 +106,21 @@ fn a_nominee_that_is_behind_copies_the_writes_that_it_lacks(setup: &Setup) -> Re
     let [old, ahead, behind] = [0, 1, 2].map(|at| &shard.servers[at]);
     shard.reach(&[true, false]);
     old.client()?.expect("SET owner bob", OK)?;
-    old.signal("KILL")?;
+    old.server()?.signal("KILL")?;
     nominate(behind, &[])?;
     ensure_error(behind, "GET owner", "READONLY No majority")?;
-    replicate_from(ahead, behind.port())?;
+    ahead.follow(behind.public_address())?;
     await_serving(behind)?;
     behind.client()?.expect("GET owner", BOB)?;
     for server in [ahead, behind] {
-        ensure!(field(&mut server.client()?, "sync_full")? == "0");
+        ensure!(server.info()?.number("sync_full")? == 0);
     }
     Ok(())
 }
 
 fn a_replica_answers_reads_only_if_old_data_are_accepted(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     let replica = &shard.servers[1];
     for read in ["GET owner", "DBSIZE", "EVAL_RO return(1) 0"] {
         ensure_error(replica, read, "READONLY This server is a replica")?;
@@ -160,7 +155,7 @@ fn requests_before_psync_need_a_majority_too(setup: &Setup) -> Result<()> {
     let mut client = shard.servers[0].client()?;
     client.send_raw(b"GET owner\r\nPSYNC ? -1\r\n")?;
     let mut ruler = shard.servers[0].client()?;
-    await_field(&shard.servers[0], "connected_slaves", |it| it == "3")?;
+    shard.servers[0].await_field("connected_slaves", "3")?;
     ruler.expect("CONFIG SET repl-ack-timeout-ms 1", OK)?;
     let reply = client.read()?.text();
     ensure!(reply.starts_with("READONLY No majority"), "{reply}");
@@ -221,13 +216,13 @@ fn a_primary_that_is_demoted_during_migrate_keeps_the_keys(setup: &Setup) -> Res
 
 fn a_nominee_evicts_no_keys(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     nominate(&shard.servers[1], &[])?;
     let mut client = shard.servers[1].client()?;
     client.expect("CONFIG SET maxmemory-policy allkeys-lru maxmemory 1", OK)?;
     client.expect("PING", "+PONG\r\n")?;
-    ensure!(field(&mut client, "evicted_keys")? == "0");
-    ensure!(field(&mut client, "quorum_has_vote")? == "0");
+    ensure!(client.info()?.number("evicted_keys")? == 0);
+    ensure!(client.info()?.number("quorum_has_vote")? == 0);
     Ok(())
 }
 
@@ -244,15 +239,14 @@ fn a_slow_command_does_not_use_up_the_time_of_the_replicas(setup: &Setup) -> Res
 
 fn a_server_that_restarts_from_an_older_snapshot_has_no_vote(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     let mut client = shard.servers[1].client()?;
     client.expect("SAVE", OK)?;
     client.expect("CONFIG SET appendonly yes appendfsync always", OK)?;
-    await_field(&shard.servers[1], "quorum_durable", |it| it == "1")?;
+    shard.servers[1].await_field("quorum_durable", "1")?;
     let servers = restart_all(shard)?;
     let mut client = servers[1].client()?;
-    field(&mut client, "quorum_position")?;
-    ensure!(field(&mut client, "quorum_complete")? == "0");
+    ensure!(client.info()?.number("quorum_complete")? == 0);
     Ok(())
 }
 
@@ -262,18 +256,16 @@ fn a_majority_that_restarts_from_synced_aofs_serves_again(setup: &Setup) -> Resu
         let launch = launch.option("aof-use-rdb-preamble", preamble);
         let shard = start(launch.option("appendfsync", "always"))?;
         for server in shard.all() {
-            await_field(server, "quorum_durable", |it| it == "1")?;
+            server.await_field("quorum_durable", "1")?;
         }
         shard.reach(&[true, false]);
         shard.servers[0].client()?.expect("SET owner bob", OK)?;
         // Then the only marker is that of the base file.
         let mut ahead = shard.servers[1].client()?;
-        let rewrites: u64 = field(&mut ahead, "aof_rewrites")?.parse()?;
+        let rewrites = ahead.info()?.number("aof_rewrites")?;
         ahead.say("BGREWRITEAOF")?;
-        await_field(&shard.servers[1], "aof_rewrites", |it| {
-            it.parse() == Ok(rewrites + 1)
-        })?;
-        await_field(&shard.servers[1], "aof_rewrite_in_progress", |it| it == "0")?;
+        shard.servers[1].await_field("aof_rewrites", &(rewrites + 1).to_string())?;
+        shard.servers[1].await_field("aof_rewrite_in_progress", "0")?;
         let servers = restart_all(shard)?;
         nominate(&servers[2], &[&servers[1]])?;
         await_serving(&servers[2])?;
@@ -286,17 +278,17 @@ fn servers_that_may_have_lost_writes_wait_for_all_members(setup: &Setup) -> Resu
     let shard = start(setup.launch().option("appendonly", "yes"))?;
     for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
         for server in shard.all() {
-            await_field(server, field, |it| it == "0")?;
+            server.await_field(field, "0")?;
         }
     }
     shard.servers[0].client()?.expect("SET owner bob", OK)?;
-    let mut servers = restart_all(shard)?;
+    let servers = restart_all(shard)?;
     nominate(&servers[1], &[&servers[2]])?;
-    await_field(&servers[2], "quorum_epoch", |epoch| epoch == "2")?;
+    servers[2].await_field("quorum_epoch", "2")?;
     ensure_error(&servers[1], "GET owner", "READONLY No majority")?;
-    replicate_from(&servers[0], servers[1].port())?;
+    servers[0].follow(servers[1].public_address())?;
     await_serving(&servers[1])?;
-    servers[1].wait_log("A majority has confirmed this server")?;
+    servers[1].await_log("A majority has confirmed this server")?;
     servers[1].client()?.expect("GET owner", BOB)
 }
 
@@ -304,8 +296,8 @@ fn servers_that_may_have_lost_writes_wait_for_all_members(setup: &Setup) -> Resu
 fn start_with_aofs(setup: &Setup) -> Result<Shard> {
     let shard = start(setup.launch().option("appendonly", "yes"))?;
     for server in shard.all() {
-        await_field(server, "aof_rewrite_scheduled", |count| count == "0")?;
-        await_field(server, "aof_rewrite_in_progress", |count| count == "0")?;
+        server.await_field("aof_rewrite_scheduled", "0")?;
+        server.await_field("aof_rewrite_in_progress", "0")?;
     }
     Ok(shard)
 }
@@ -320,19 +312,19 @@ fn a_clean_restart_keeps_the_vote_and_a_later_crash_does_not(setup: &Setup) -> R
     let mut primary = shard.servers.remove(0);
     let mut client = primary.client()?;
     client.send_raw(b"SET unconfirmed 1\r\nSHUTDOWN NOW\r\n")?;
-    primary.wait_exit()?;
-    let primary = start_in_dir(&shard.launch, primary.into_dir())?;
-    let replica = start_in_dir(&shard.launch, replica)?;
-    replicate_from(&replica, primary.port())?;
+    primary.await_stop()?;
+    let primary = start_elsewhere(&shard.launch, primary.into_dir())?;
+    let replica = start_elsewhere(&shard.launch, replica)?;
+    replica.follow(primary.public_address())?;
     await_serving(&primary)?;
     primary.client()?.expect("GET owner", BOB)?;
 
     // The second start shows that a clean shutdown does not bring back a vote that was lost.
     for server in [primary, replica] {
-        let crashed = start_in_dir(&shard.launch, server.into_dir())?;
-        ensure!(field(&mut crashed.client()?, "quorum_complete")? == "0");
-        let stopped = start_in_dir(&shard.launch, stop(crashed)?)?;
-        ensure!(field(&mut stopped.client()?, "quorum_complete")? == "0");
+        let crashed = start_elsewhere(&shard.launch, server.into_dir())?;
+        ensure!(crashed.info()?.number("quorum_complete")? == 0);
+        let stopped = start_elsewhere(&shard.launch, stop(crashed)?)?;
+        ensure!(stopped.info()?.number("quorum_complete")? == 0);
     }
     Ok(())
 }
@@ -348,9 +340,9 @@ fn a_clean_shutdown_does_not_vouch_for_an_aof_that_was_truncated_afterwards(
 
     let dir = stop(shard.servers.remove(0))?;
     std::fs::write(&path, older)?;
-    let mut server = start_in_dir(&shard.launch, dir)?;
-    server.wait_log("The AOF has lost writes")?;
-    ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
+    let server = start_elsewhere(&shard.launch, dir)?;
+    server.await_log("The AOF has lost writes")?;
+    ensure!(server.info()?.number("quorum_complete")? == 0);
     Ok(())
 }
 
@@ -363,9 +355,9 @@ fn a_member_that_cannot_read_how_far_it_had_synced_has_no_vote(setup: &Setup) ->
     let path = dir.path().join("quorum.conf.synced");
     std::fs::remove_file(&path)?;
     std::os::unix::fs::symlink(&path, &path)?;
-    let mut server = start_in_dir(&shard.launch, dir)?;
-    server.wait_log("Can't check whether the AOF has lost writes")?;
-    ensure!(field(&mut server.client()?, "quorum_complete")? == "0");
+    let server = start_elsewhere(&shard.launch, dir)?;
+    server.await_log("Can't check whether the AOF has lost writes")?;
+    ensure!(server.info()?.number("quorum_complete")? == 0);
     Ok(())
 }
 
@@ -376,35 +368,35 @@ fn a_restored_copy_of_a_stopped_member_has_no_vote(setup: &Setup) -> Result<()> 
     let promise = std::fs::read(dir.path().join("quorum.conf"))?;
     let copy = copy_with(dir.path(), "quorum.conf", &promise)?;
 
-    let original = start_in_dir(&shard.launch, dir)?;
-    ensure!(field(&mut original.client()?, "quorum_complete")? == "1");
+    let original = start_elsewhere(&shard.launch, dir)?;
+    ensure!(original.info()?.number("quorum_complete")? == 1);
     drop(original);
 
     // The original may have acknowledged writes that the copy lacks.
-    let mut restored = start_in_dir(&shard.launch, copy)?;
-    restored.wait_log("was copied or changed after the shutdown")?;
-    ensure!(field(&mut restored.client()?, "quorum_complete")? == "0");
+    let restored = start_elsewhere(&shard.launch, copy)?;
+    restored.await_log("was copied or changed after the shutdown")?;
+    ensure!(restored.info()?.number("quorum_complete")? == 0);
     Ok(())
 }
 
 fn a_primary_that_has_lost_its_disk_gets_the_data_back(setup: &Setup) -> Result<()> {
     let mut shard = start(setup.launch())?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     shard.servers[0].client()?.expect("SET owner bob", OK)?;
-    let port = shard.servers[0].port();
-    shard.servers[0].send_kill()?;
-    shard.servers[0].wait_exit()?;
-    shard.servers[0] = shard.launch.spawn(port)?;
-    shard.servers[0].wait_ready()?;
+    let primary = &mut shard.servers[0];
+    primary.kill()?;
+    std::fs::remove_dir_all(primary.dir())?;
+    std::fs::create_dir(primary.dir())?;
+    primary.restart()?;
     await_serving(&shard.servers[0])?;
     shard.servers[0].client()?.expect("GET owner", BOB)?;
     await_membership(&shard.servers[0], &shard.servers[0])
 }
 
 /// Waits until `server` is a member, and `witness` knows that the change is complete.
-fn await_membership(server: &Server, witness: &Server) -> Result<()> {
-    let id = field(&mut server.client()?, "quorum_id")?;
-    await_field(witness, "quorum_members", |members| {
+fn await_membership(server: &Node, witness: &Node) -> Result<()> {
+    let id = server.info()?.text("quorum_id")?.to_owned();
+    await_value(witness, "quorum_members", |members| {
         members.contains(&id) && !members.contains('>')
     })
 }
@@ -412,12 +404,12 @@ fn await_membership(server: &Server, witness: &Server) -> Result<()> {
 fn a_new_replica_takes_the_place_of_a_lost_one(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
     let [old, kept, lost] = [0, 1, 2].map(|at| &shard.servers[at]);
-    lost.signal("KILL")?;
-    let new = shard.launch.start()?;
-    replicate_from(&new, old.port())?;
+    lost.server()?.signal("KILL")?;
+    let new = Node::start(&shard.launch)?;
+    new.follow(old.public_address())?;
     await_membership(&new, kept)?;
     old.client()?.expect("SET owner bob", OK)?;
-    old.signal("KILL")?;
+    old.server()?.signal("KILL")?;
     nominate(&new, &[kept])?;
     await_serving(&new)?;
     new.client()?.expect("GET owner", BOB)
@@ -431,25 +423,23 @@ fn failover_swaps_the_roles_without_a_full_resync(setup: &Setup) -> Result<()> {
     await_serving(new)?;
     new.client()?.expect("SET owner bob", OK)?;
     ensure_same_digests(&[new, old, other])?;
-    ensure!(field(&mut new.client()?, "sync_full")? == "0");
-    until("the condition", || {
-        Ok(old.log().contains("Alert (members-chained)").then_some(()))
-    })?;
+    ensure!(new.info()?.number("sync_full")? == 0);
+    old.await_log("Alert (members-chained)")?;
     ensure_error(old, "GET owner", "READONLY ")
 }
 
 fn an_operator_can_go_on_without_a_majority(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
-    await_same_offset(&shard.all())?;
+    shard.await_sync()?;
     let last = &shard.servers[2];
     for lost in &shard.servers[..2] {
-        lost.signal("KILL")?;
+        lost.server()?.signal("KILL")?;
     }
     nominate(last, &[])?;
     let mut client = last.client()?;
     client.expect("CONFIG SET replication-mode async", OK)?;
     client.expect("SET owner bob", OK)?;
-    let replicas = [shard.launch.start()?, shard.launch.start()?];
+    let replicas = [Node::start(&shard.launch)?, Node::start(&shard.launch)?];
     nominate(last, &replicas.each_ref())?;
     client.expect("CONFIG SET replication-mode quorum", OK)?;
     await_serving(last)?;
@@ -457,15 +447,15 @@ fn an_operator_can_go_on_without_a_majority(setup: &Setup) -> Result<()> {
 }
 
 fn a_replica_in_another_mode_does_not_count_and_is_reported(setup: &Setup) -> Result<()> {
-    let mut shard = start(setup.launch())?;
-    let stranger = setup.start()?;
-    replicate_from(&stranger, shard.servers[0].port())?;
-    await_replication(&stranger)?;
-    shard.servers[0].wait_log("Alert (not-linearizable)")?;
+    let shard = start(setup.launch())?;
+    let stranger = Node::start(&setup.launch())?;
+    stranger.follow(shard.servers[0].public_address())?;
+    stranger.await_field("master_link_status", "up")?;
+    shard.servers[0].await_log("Alert (not-linearizable)")?;
     shard.reach(&[false, false]);
     let mut client = shard.servers[0].client()?;
     client.send(&["SET", "owner", "bob"])?;
-    await_field(&stranger, "rdb_changes_since_last_save", |it| it != "0")?;
+    await_value(&stranger, "rdb_changes_since_last_save", |it| it != "0")?;
     let mut ruler = shard.servers[0].client()?;
     ruler.expect("CONFIG SET repl-ack-timeout-ms 1", OK)?;
     let reply = client.read()?.text();
@@ -479,14 +469,11 @@ fn a_replica_in_another_mode_does_not_count_and_is_reported(setup: &Setup) -> Re
 fn a_copy_of_the_file_with_the_vote_is_noticed(setup: &Setup) -> Result<()> {
     let shard = start(setup.launch())?;
     let file = shard.servers[0].dir().join("quorum.conf");
-    let dir = dovetail_tests::process::TempDir::new()?;
+    let dir = TempDir::new()?;
     std::fs::copy(file, dir.path().join("quorum.conf"))?;
-    let mut clone = shard
-        .launch
-        .spawn_in(dir, dovetail_tests::process::free_port()?)?;
-    clone.wait_ready()?;
-    replicate_from(&clone, shard.servers[0].port())?;
-    clone.wait_log("MASTER has the same quorum ID")
+    let clone = start_elsewhere(&shard.launch, dir)?;
+    clone.follow(shard.servers[0].public_address())?;
+    clone.await_log("MASTER has the same quorum ID")
 }
 
 fn nothing_can_make_the_data_of_a_replica_differ(setup: &Setup) -> Result<()> {

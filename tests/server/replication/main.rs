@@ -19,6 +19,7 @@ mod filters;
 mod idempotent_ids;
 mod identity;
 mod linearizable;
+mod members;
 mod mixed_servers;
 mod published_messages;
 mod real_cuts;

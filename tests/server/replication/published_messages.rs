@@ -1,9 +1,7 @@
 //! A server that is ahead of its primary only by published messages and heartbeats resumes without a full resync.
 
-use anyhow::{Result, ensure};
-use dovetail_tests::durable::{
-    await_field, await_no_child, field, last_increment, start_in_dir, stop,
-};
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{await_no_child, last_increment, start_in_dir, stop};
 use dovetail_tests::replicas::{
     await_same_offset, ensure_same_digests, quick_replication, replicate_from, start_chain,
 };
@@ -41,7 +39,7 @@ fn following(launch: &Launch, primary: &Server) -> Launch {
 fn start_with_write(launch: &Launch, count: usize) -> Result<Vec<Server>> {
     let chain = start_chain(&vec![launch.clone(); count])?;
     for server in &chain {
-        await_field(&mut server.client()?, "aof_rewrite_scheduled", "0")?;
+        server.client()?.await_field("aof_rewrite_scheduled", "0")?;
         await_no_child(&mut server.client()?)?;
     }
 
@@ -89,12 +87,11 @@ fn ensure_in_sync(servers: &[&Server], full_resyncs: &[&str]) -> Result<()> {
     servers[0].client()?.say("INCR later")?;
     ensure_same_digests(servers)?;
     for (server, expected) in servers.iter().zip(full_resyncs) {
-        let count = field(&mut server.client()?, "sync_full")?;
-        ensure!(
-            count == *expected,
-            "{count} full resyncs:\n{}",
-            server.log()
-        );
+        server
+            .client()?
+            .info()?
+            .expect("sync_full", expected)
+            .with_context(|| server.log())?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Compares replies about replication with those of redis-server: errors of replicas, ROLE, INFO, WAIT.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{Findings, await_field, field};
+use dovetail_tests::durable::Findings;
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_tests::replicas::{
@@ -84,7 +84,7 @@ fn a_replica_refuses_writes_with_the_errors_of_redis(setup: &Setup) -> Result<()
     proxy.cut();
     for replica in [&ours, &theirs] {
         let mut client = replica.client()?;
-        await_field(&mut client, "master_link_status", "down")?;
+        client.await_field("master_link_status", "down")?;
         client.expect("CONFIG SET replica-serve-stale-data no", "+OK\r\n")?;
     }
     let stale = [
@@ -109,9 +109,8 @@ fn a_replica_refuses_writes_with_the_errors_of_redis(setup: &Setup) -> Result<()
 
 /// The field names of INFO replication. Of numbered fields only the first one counts.
 fn names(server: &Server) -> Result<Vec<String>> {
-    let info = server.client()?.say("INFO replication")?.text();
-    let fields = info.lines().filter_map(|line| line.split_once(':'));
-    Ok(fields.map(|(name, _)| name.to_owned()).collect())
+    let info = server.client()?.info_of("replication")?;
+    Ok(info.fields().map(|(name, _)| name.to_owned()).collect())
 }
 
 /// Checks that Dovetail has all fields of Redis in the same order. It may have further ones.
@@ -146,18 +145,22 @@ fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Re
     for launch in [&ours, &theirs] {
         let limited = launch.clone().option("min-replicas-to-write", "1");
         let servers = start_chain(&[limited, launch.clone()])?;
-        until("a replica that is online", || {
-            let line = field(&mut servers[0].client()?, "slave0")?;
-            Ok(line.contains("state=online").then_some(()))
-        })?;
+        servers[0]
+            .client()?
+            .await_info("a replica that is online", |info| {
+                Ok(info.online_replicas().count() == 1)
+            })?;
         rows.push(servers);
     }
     findings.row("primary", ensure_fields(&rows[0][0], &rows[1][0]));
     findings.row("replica", ensure_fields(&rows[0][1], &rows[1][1]));
     let shape = |server: &Server| -> Result<Vec<String>> {
-        let line = field(&mut server.client()?, "slave0")?;
-        let words = line.split(',').filter_map(|word| word.split_once('='));
-        Ok(words.map(|(name, _)| name.to_owned()).take(5).collect())
+        let replica = server.client()?.info()?.record("slave0")?;
+        Ok(replica
+            .fields()
+            .map(|(name, _)| name.to_owned())
+            .take(5)
+            .collect())
     };
     ensure!(
         shape(&rows[0][0])? == shape(&rows[1][0])?,
@@ -178,7 +181,7 @@ fn role_and_info_have_the_fields_of_redis_in_the_same_order(setup: &Setup) -> Re
     }
     drop(rows.iter_mut().map(|row| row.remove(0)).collect::<Vec<_>>());
     for row in &rows {
-        await_field(&mut row[0].client()?, "master_link_status", "down")?;
+        row[0].client()?.await_field("master_link_status", "down")?;
     }
     findings.row("left", ensure_fields(&rows[0][0], &rows[1][0]));
     findings.verdict()
@@ -308,8 +311,10 @@ fn a_replica_connects_from_bind_source_addr(setup: &Setup) -> Result<()> {
         client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
         replicate_from(&replica, primary.port())?;
         until(ip, || {
-            let line = field(&mut primary.client()?, "slave0")?;
-            Ok(line.starts_with(&format!("ip={ip},")).then_some(()))
+            let first = primary.client()?.info()?.replicas().next();
+            Ok(first
+                .filter(|replica| replica.get("ip") == Some(ip))
+                .map(drop))
         })
     };
     seen_at("127.0.0.2", "127.0.0.2")?;

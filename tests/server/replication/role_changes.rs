@@ -7,8 +7,7 @@ use crate::empty_primaries::{copies, start_on_copy};
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::dataset::fill;
 use dovetail_tests::durable::{
-    Findings, await_field, await_no_child, contents, ensure_same, field, last_increment, records,
-    start_in_dir, stop,
+    Findings, await_no_child, contents, ensure_same, last_increment, records, start_in_dir, stop,
 };
 use dovetail_tests::oracle::{launch_redis7, launch_redis88};
 use dovetail_tests::process::{ReservedPort, TempDir};
@@ -70,7 +69,9 @@ fn start_primary_of(launch: &Launch, replicas: &[&Server]) -> Result<Server> {
         replicate_from(replica, primary.port())?;
         await_replication(replica)?;
         await_same_offset(&[&primary, replica])?;
-        await_field(&mut replica.client()?, "aof_rewrite_scheduled", "0")?;
+        replica
+            .client()?
+            .await_field("aof_rewrite_scheduled", "0")?;
         await_no_child(&mut replica.client()?)?;
     }
     Ok(primary)
@@ -209,13 +210,13 @@ fn stop_with_snapshot(mut server: Server) -> Result<TempDir> {
 }
 
 fn ensure_counts(server: &Server, full: &str, partial: &str) -> Result<()> {
-    let mut client = server.client()?;
-    let got = (
-        field(&mut client, "sync_full")?,
-        field(&mut client, "sync_partial_ok")?,
+    let info = server.client()?.info()?;
+    let got = (info.text("sync_full")?, info.text("sync_partial_ok")?);
+    ensure!(
+        got == (full, partial),
+        "{got:?}: {:?}",
+        info.get("last_full_sync_reason")
     );
-    let reason = field(&mut client, "last_full_sync_reason")?;
-    ensure!(got == (full.into(), partial.into()), "{got:?}: {reason}");
     Ok(())
 }
 
@@ -496,10 +497,10 @@ fn a_paused_replica_executes_what_it_has_received_when_it_is_promoted(setup: &Se
     await_same_offset(&[&primary, &replica])?;
     let mut client = replica.client()?;
     client.expect("CLIENT PAUSE 600000 WRITE", "+OK\r\n")?;
-    let received: u64 = field(&mut client, "total_net_repl_input_bytes")?.parse()?;
+    let received = client.info()?.number("total_net_repl_input_bytes")?;
     primary.client()?.call(&["SET", "k", &"v".repeat(1000)])?;
     until("the replica has received the change", || {
-        let now: u64 = field(&mut client, "total_net_repl_input_bytes")?.parse()?;
+        let now = client.info()?.number("total_net_repl_input_bytes")?;
         Ok((now > received + 1000).then_some(()))
     })?;
     client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
@@ -549,7 +550,10 @@ fn the_link_has_a_downtime_only_once_it_has_been_up(setup: &Setup) -> Result<()>
     let downtime_after_following_nobody = || -> Result<i64> {
         let nobody = ReservedPort::new()?;
         replicate_from(&server, nobody.number())?;
-        Ok(field(&mut server.client()?, "master_link_down_since_seconds")?.parse()?)
+        server
+            .client()?
+            .info()?
+            .parse("master_link_down_since_seconds")
     };
     assert_eq!(downtime_after_following_nobody()?, -1);
 

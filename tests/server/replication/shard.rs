@@ -1,16 +1,18 @@
 //! A primary and two replicas in one `replication-mode`, whose links a test can cut.
+//!
+//! It is no `Replicated`, because each replica has a proxy of its own, and the tests give the nodes other roles.
 
-use anyhow::{Context as _, Result};
-use dovetail_tests::durable::field;
-use dovetail_tests::process::tail;
+use anyhow::{Result, ensure};
+use dovetail_tests::process::TempDir;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
-use dovetail_tests::replicas::{await_same_offset, quick_replication, replicate_from};
-use dovetail_tests::{Launch, Server, Value, until};
+use dovetail_tests::replicas::{self, quick_replication};
+use dovetail_tests::{Launch, Node, eventually};
+use std::net::Ipv4Addr;
 
 /// The first server is the primary. The others follow it through proxies.
 pub(crate) struct Shard {
     pub(crate) launch: Launch,
-    pub(crate) servers: Vec<Server>,
+    pub(crate) servers: Vec<Node>,
     proxies: Vec<Proxy>,
 }
 
@@ -20,30 +22,35 @@ impl Shard {
         let launch = quick_replication(launch)
             .option("replication-mode", mode)
             .option("repl-ack-timeout-ms", "1000000");
-        let mut servers = vec![launch.start()?];
-        let mut proxies = Vec::new();
+        let mut shard = Self {
+            servers: vec![Node::start(&launch)?],
+            proxies: Vec::new(),
+            launch,
+        };
         for _ in 0..2 {
-            let replica = launch.start()?;
-            let proxy = Proxy::to(servers[0].port())?;
-            replicate_from(&replica, proxy.port())?;
-            servers.push(replica);
-            proxies.push(proxy);
+            let replica = Node::start(&shard.launch)?;
+            let proxy = Proxy::to(shard.servers[0].port())?;
+            replica.follow((Ipv4Addr::LOCALHOST, proxy.port()).into())?;
+            shard.servers.push(replica);
+            shard.proxies.push(proxy);
         }
-        await_same_offset(&servers.iter().collect::<Vec<_>>())?;
-        for server in servers.iter().filter(|_| mode != "async") {
+
+        shard.await_sync()?;
+        for server in shard.servers.iter().filter(|_| mode != "async") {
             // Until then, a new shard needs all its founders.
-            await_field(server, "quorum_members", |members| {
+            await_value(server, "quorum_members", |members| {
                 !members.starts_with('!')
             })?;
         }
-        Ok(Self {
-            launch,
-            servers,
-            proxies,
-        })
+        Ok(shard)
     }
 
-    pub(crate) fn all(&self) -> Vec<&Server> {
+    /// Waits until the replicas have all writes.
+    pub(crate) fn await_sync(&self) -> Result<()> {
+        self.servers[0].await_replicas(&self.all()[1..])
+    }
+
+    pub(crate) fn all(&self) -> Vec<&Node> {
         self.servers.iter().collect()
     }
 
@@ -59,26 +66,33 @@ impl Shard {
     }
 }
 
+/// Starts a server with these files at a new port, where its former replicas do not find it.
+pub(crate) fn start_elsewhere(launch: &Launch, dir: TempDir) -> Result<Node> {
+    let mut node = Node::new_in(launch, dir)?;
+    node.restart()?;
+    Ok(node)
+}
+
 /// Waits until a field of INFO has a value for which `is_wanted` holds.
-pub(crate) fn await_field(
-    server: &Server,
-    name: &str,
-    is_wanted: impl Fn(&str) -> bool,
-) -> Result<()> {
-    let mut client = server.client()?;
-    let found = until(name, || {
-        let value = field(&mut client, name).ok();
-        Ok(value.filter(|value| is_wanted(value)).map(drop))
-    });
-    found.with_context(|| tail(&server.log()))
+pub(crate) fn await_value(node: &Node, name: &str, is_wanted: impl Fn(&str) -> bool) -> Result<()> {
+    eventually([node], || {
+        let info = node.info()?;
+        let value = info.text(name)?;
+        ensure!(is_wanted(value), "{name} is {value}");
+        Ok(())
+    })
 }
 
 /// Waits until a majority confirms a read of `primary`.
-pub(crate) fn await_serving(primary: &Server) -> Result<()> {
-    await_field(primary, "quorum_state", |state| state == "primary")?;
-    let mut client = primary.client()?;
-    let read = until("a confirmed read", || {
-        Ok((client.say("EXISTS none")? == Value::Integer(0)).then_some(()))
-    });
-    read.with_context(|| tail(&primary.log()))
+pub(crate) fn await_serving(primary: &Node) -> Result<()> {
+    primary.await_field("quorum_state", "primary")?;
+    eventually([primary], || {
+        primary.client()?.expect("EXISTS none", ":0\r\n")
+    })
+}
+
+/// Waits until all nodes have the offset of the first one, and compares their data.
+pub(crate) fn ensure_same_digests(nodes: &[&Node]) -> Result<()> {
+    let servers: Result<Vec<_>> = nodes.iter().map(|node| node.server()).collect();
+    replicas::ensure_same_digests(&servers?)
 }

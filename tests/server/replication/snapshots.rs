@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{FAR_DEADLINE, fill};
-use dovetail_tests::durable::{Findings, await_field, contents, ensure_same, field, start_in_dir};
+use dovetail_tests::durable::{Findings, contents, ensure_same, start_in_dir};
 use dovetail_tests::oracle::{launch_redis7, redis7_program};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
@@ -55,8 +55,7 @@ fn write_during_full_resync(primary: &Launch, replica: &Launch, diskless: &str) 
     let batches = load.stop()?;
     ensure!(batches > 100, "{batches} batches are no load");
     ensure_same_data(&[&primary, &replica])?;
-    let full = field(&mut primary.client()?, "sync_full")?;
-    ensure!(full == "1", "{full} full resyncs");
+    primary.client()?.info()?.expect("sync_full", "1")?;
     Ok(())
 }
 
@@ -152,8 +151,7 @@ fn a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies(setup: &Setup
             .client()?
             .expect("CONFIG SET rdb-key-save-delay 0", "+OK\r\n")?;
         ensure_same_data(&[&primary, &replica]).with_context(|| format!("diskless {diskless}"))?;
-        let full = field(&mut primary.client()?, "sync_full")?;
-        ensure!(full == "2", "{full} full resyncs");
+        primary.client()?.info()?.expect("sync_full", "2")?;
     }
     Ok(())
 }
@@ -226,9 +224,8 @@ fn redis_cli_gets_snapshots_and_changes_with_plain_sync(setup: &Setup) -> Result
         .stderr(Stdio::null())
         .spawn()?;
     let shown = (|| {
-        until("a replica", || {
-            let line = field(&mut client, "slave0")?;
-            Ok(line.contains("state=online").then_some(()))
+        client.await_info("a replica that is online", |info| {
+            Ok(info.online_replicas().count() == 1)
         })?;
         client.expect("SET seen by-tools", "+OK\r\n")?;
         let mut output = tool.stdout.take().context("its output")?;
@@ -254,7 +251,7 @@ fn a_replica_with_save_points_saves_after_each_full_resync(setup: &Setup) -> Res
         primary.client()?.call(&["SET", "key", value])?;
         replicate_from(&replica, primary.port())?;
         await_replication(&replica)?;
-        await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+        replica.client()?.await_field("full_sync_unsaved", "0")?;
 
         replica = start_in_dir(&launch, replica.into_dir())?;
         ensure!(replica.client()?.say("GET key")?.text() == value);
@@ -285,7 +282,7 @@ fn a_replica_without_save_points_replaces_only_the_snapshot_that_redis_would(
 
         replicate_from(&replica, primary.port())?;
         await_replication(&replica)?;
-        await_field(&mut replica.client()?, "full_sync_unsaved", "0")?;
+        replica.client()?.await_field("full_sync_unsaved", "0")?;
 
         let restarted = start_in_dir(&launch, replica.into_dir())?;
         restarted.client()?.expect("GET key", after_crash)?;
@@ -306,11 +303,11 @@ fn a_replica_reports_its_role_while_it_loads_its_files(setup: &Setup) -> Result<
     let replica = slowly.spawn_in(server.into_dir(), port)?;
     let mut client = until("a connection", || Ok(replica.client().ok()))?;
 
-    ensure!(field(&mut client, "role")? == "slave");
-    ensure!(field(&mut client, "master_port")? == "1");
+    client.info()?.expect("role", "slave")?;
+    ensure!(client.info()?.number("master_port")? == 1);
     let role = "*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:1\r\n$7\r\nconnect\r\n:-1\r\n";
     client.expect("ROLE", role)?;
     ensure!(client.say("HELLO 2")?.to_string().contains("replica"));
-    ensure!(field(&mut client, "loading")? == "1");
+    ensure!(client.info()?.number("loading")? == 1);
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Snapshots for replicas that go away or do not read, and snapshots of data that are replaced meanwhile.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_child, await_field, await_no_child, field};
+use dovetail_tests::durable::{await_child, await_no_child};
 use dovetail_tests::replicas::{quick_replication, replicate_from};
 use dovetail_tests::setup::Setup;
-use dovetail_tests::{Client, Server, one_poller, until};
+use dovetail_tests::{Client, Server, one_poller};
 
 one_poller! {
     the_child_ends_when_the_last_replica_that_needs_its_snapshot_has_gone,
@@ -35,12 +35,14 @@ fn the_child_ends_when_the_last_replica_that_needs_its_snapshot_has_gone(
         let mut client = primary.client()?;
         client.expect("DEBUG POPULATE 1000", "+OK\r\n")?;
         let replicas = (ask_for_snapshot(&primary)?, ask_for_snapshot(&primary)?);
-        await_field(&mut client, "rdb_bgsave_in_progress", "1")?;
-        let line = field(&mut client, "slave0")?;
-        ensure!(line.contains("state=wait_bgsave"), "{line}");
+        client.await_field("rdb_bgsave_in_progress", "1")?;
+        client
+            .info()?
+            .record("slave0")?
+            .expect("state", "wait_bgsave")?;
         drop(replicas.0);
-        await_field(&mut client, "connected_slaves", "1")?;
-        ensure!(field(&mut client, "rdb_bgsave_in_progress")? == "1");
+        client.await_field("connected_slaves", "1")?;
+        ensure!(client.info()?.number("rdb_bgsave_in_progress")? == 1);
         drop(replicas.1);
         await_no_child(&mut client)?;
         client.expect("CONFIG SET rdb-key-save-delay 0", "+OK\r\n")?;
@@ -67,9 +69,7 @@ fn a_replica_that_does_not_read_is_disconnected_when_the_child_dies_or_its_data_
         } else {
             client.expect("FLUSHALL", "+OK\r\n")?;
         }
-        until("the replica to be disconnected", || {
-            Ok((field(&mut client, "connected_slaves")? == "0").then_some(()))
-        })?;
+        client.await_field("connected_slaves", "0")?;
         await_no_child(&mut client)?;
     }
     Ok(())
@@ -91,9 +91,9 @@ fn a_replica_ends_its_own_snapshot_when_it_takes_over_other_data(setup: &Setup) 
         client.expect("DEBUG POPULATE 1000", "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         replicate_from(&replica, primary.port())?;
-        await_field(&mut client, "master_link_status", "up")?;
+        client.await_field("master_link_status", "up")?;
         client.expect("DBSIZE", ":1\r\n")?;
-        ensure!(field(&mut client, "rdb_bgsave_in_progress")? == "0");
+        ensure!(client.info()?.number("rdb_bgsave_in_progress")? == 0);
     }
     Ok(())
 }

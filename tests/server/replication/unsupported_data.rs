@@ -1,7 +1,6 @@
 //! Replicas of a real Redis that has databases and commands which Dovetail does not have.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_field, field};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::replicas::{
     await_replication, ensure_same_data, quick_replication, replicate_from,
@@ -35,7 +34,7 @@ fn a_replica_keeps_its_data_until_the_snapshot_of_its_primary_can_be_loaded(
         replica.wait_log("Failed trying to load the MASTER synchronization DB")?;
         until("another attempt", || {
             reader.expect("GET old", "$5\r\nvalue\r\n")?;
-            let attempts: u64 = field(&mut client, "sync_full")?.parse()?;
+            let attempts = client.info()?.number("sync_full")?;
             Ok((attempts >= 2).then_some(()))
         })?;
         client.expect("FLUSHDB", "+OK\r\n")?;
@@ -60,7 +59,7 @@ fn a_replica_stops_before_a_command_that_it_does_not_support(setup: &Setup) -> R
     let line = "MASTER has sent the command 'GRAPH.QUERY' of the module 'graph', which this server does not have";
     replica.wait_log(line)?;
     let mut reader = replica.client()?;
-    await_field(&mut reader, "master_link_status", "down")?;
+    reader.await_field("master_link_status", "down")?;
     reader.expect("GET key", "$5\r\nvalue\r\n")?;
     // The next attempt may be far away, but REPLICAOF begins one at once.
     replicate_from(&replica, primary.port())?;

@@ -53,11 +53,9 @@ impl Network {
         Ipv4Addr::new(10, 0, u8::try_from(host).expect("few hosts"), 2)
     }
 
-    /// A command that runs the program in its first argument on a host.
-    pub(super) fn on(&self, host: usize) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["-n", "-t", &self.holders[host].id().to_string()]);
-        command
+    /// The beginning of a command line that runs a program on a host.
+    pub(super) fn on(&self, host: usize) -> [String; 4] {
+        ["nsenter", "-n", "-t", &self.holders[host].id().to_string()].map(str::to_owned)
     }
 
     /// Silently drops all packets from the first host of each pair to the second.
