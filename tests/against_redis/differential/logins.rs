@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::client::Client;
 use dovetail_tests::compare::{exec_mismatch, mismatch};
-use dovetail_tests::deadline::until;
 use dovetail_tests::durable::seed;
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::process::TempDir;
@@ -218,7 +217,7 @@ impl Script {
 
         if reply.is_some_and(|reply| !reply.is_error()) {
             self.write(connection, &pop);
-            self.await_info("blocked_clients:1\r\n")?;
+            self.await_blocked_client()?;
             self.change_users()?;
             self.operate("RPUSH jobs second")?;
             self.read(connection, |ours, theirs| ours != theirs)?;
@@ -248,11 +247,9 @@ impl Script {
         Ok(())
     }
 
-    fn await_info(&mut self, line: &str) -> Result<()> {
-        until(&format!("both servers report {line}"), || {
-            let (ours, theirs) = self.operator.both(&words("INFO clients"))?;
-            Ok((ours.text().contains(line) && theirs.text().contains(line)).then_some(()))
-        })
+    fn await_blocked_client(&mut self) -> Result<()> {
+        self.operator.subject.await_field("blocked_clients", "1")?;
+        self.operator.oracle.await_field("blocked_clients", "1")
     }
 
     fn operate(&mut self, line: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::value::request as encoded;
-use dovetail_tests::{Client, Value};
+use dovetail_tests::{Client, Info, Value};
 
 use super::variants::{Catalog, Request};
 
@@ -116,7 +116,7 @@ impl Probe {
 
     pub(super) fn read(&self, sender: &mut Client, listener: &mut Client) -> Result<Effects> {
         skip(sender, self.preparation.len())?;
-        let before = sender.read()?.text();
+        let before = Info::new(sender.read()?.text());
         let reply = if self.context == Context::Transaction {
             skip(sender, 2)?;
             match sender.read()? {
@@ -126,7 +126,7 @@ impl Probe {
         } else {
             sender.read()?
         };
-        let after = sender.read()?.text();
+        let after = Info::new(sender.read()?.text());
         skip(sender, 2)?;
         let aborts = sender.read()?.is_null();
         let data = sender.read()?;
@@ -138,14 +138,14 @@ impl Probe {
             events: read_events(listener)?,
             aborts,
             lookups: [
-                counter(&after, "keyspace_hits")?,
-                counter(&after, "keyspace_misses")?,
+                after.parse("keyspace_hits")?,
+                after.parse("keyspace_misses")?,
             ],
             expired: [
-                counter(&after, "expired_keys")?,
-                counter(&after, "expired_subkeys")?,
+                after.parse("expired_keys")?,
+                after.parse("expired_subkeys")?,
             ],
-            changes: counter(&after, changes)? - counter(&before, changes)?,
+            changes: after.parse::<i64>(changes)? - before.parse::<i64>(changes)?,
             calls: calls(&after),
         })
     }
@@ -172,23 +172,16 @@ fn read_events(listener: &mut Client) -> Result<Vec<String>> {
     }
 }
 
-fn counter(info: &str, name: &str) -> Result<i64> {
-    let (_, rest) = info
-        .split_once(&format!("\n{name}:"))
-        .with_context(|| format!("INFO lacks {name}"))?;
-    Ok(rest.lines().next().unwrap_or_default().parse()?)
-}
-
 /// The lines of INFO that count calls and errors, without the fields that depend on durations.
-fn calls(info: &str) -> Vec<String> {
+fn calls(info: &Info) -> Vec<String> {
     let prefixes = ["cmdstat_", "errorstat_", "total_error_replies"];
     let mut lines = Vec::new();
-    for line in info.lines() {
-        if prefixes.iter().any(|prefix| line.starts_with(prefix)) {
-            let counts = line
+    for (name, value) in info.fields() {
+        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            let counts = value
                 .split(',')
                 .filter(|field| !field.starts_with("usec") && !field.starts_with("slowlog"));
-            lines.push(counts.collect::<Vec<_>>().join(","));
+            lines.push(format!("{name}:{}", counts.collect::<Vec<_>>().join(",")));
         }
     }
     lines.sort();
