@@ -247,11 +247,7 @@ fn announced_lengths_allocate_no_memory(setup: &Setup) -> Result<()> {
     let mut used = || -> Result<u64> {
         // Otherwise, INFO may repeat its last sample of the resident memory.
         watcher.expect("MEMORY PURGE", "+OK\r\n")?;
-        let info = watcher.say("INFO memory")?.text();
-        let used = info
-            .lines()
-            .find_map(|line| line.strip_prefix("used_memory_rss:"));
-        Ok(used.context("used_memory_rss")?.parse()?)
+        watcher.info_of("memory")?.parse("used_memory_rss")
     };
     let before = used()?;
     let mut clients = Vec::new();

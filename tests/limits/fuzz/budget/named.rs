@@ -391,11 +391,8 @@ fn a_long_consumer_name_is_not_repeated_beyond_the_budget() -> Result<()> {
     ensure!(!client.say("XINFO STREAM odd FULL COUNT 0")?.is_error());
     // The AOF would get the name with each entry.
     client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
-    until("the AOF is written", || {
-        let info = client.say("INFO persistence")?.text();
-        let is_idle =
-            ["in_progress:0", "scheduled:0"].map(|it| info.contains(&format!("aof_rewrite_{it}")));
-        Ok((is_idle == [true; 2]).then_some(()))
+    client.await_info("the AOF is written", |info| {
+        Ok(info.number("aof_rewrite_in_progress")? + info.number("aof_rewrite_scheduled")? == 0)
     })?;
     for request in [
         "XREADGROUP GROUP 1 (cccc)* STREAMS many 0",
@@ -491,11 +488,7 @@ fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()>
 
 /// Sets `maxmemory` to `bytes` more than the server uses.
 fn leave_free(client: &mut Client, bytes: u64) -> Result<()> {
-    let info = client.say("INFO memory")?.text();
-    let used = info
-        .lines()
-        .find_map(|line| line.strip_prefix("used_memory:"));
-    let limit = used.unwrap_or_default().parse::<u64>()? + bytes;
+    let limit = client.info_of("memory")?.number("used_memory")? + bytes;
     client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")
 }
 

@@ -17,7 +17,7 @@ use dovetail_engine::command::table::Row;
 use dovetail_engine::command::{CommandTable, Group};
 use dovetail_engine::commands::FAMILIES;
 use dovetail_engine::core::commands::SERVER_FAMILIES;
-use dovetail_tests::Server;
+use dovetail_tests::Node;
 use dovetail_tests::durable::{Findings, seed};
 use dovetail_tests::setup::is_long;
 use dovetail_tests::value::shown;
@@ -86,7 +86,7 @@ impl Round<'_> {
     }
 
     /// Sends requests that the server only has to survive, each on a connection of its own.
-    fn disrupt(&self, server: &Server, rows: &[&Row]) -> Result<()> {
+    fn disrupt(&self, server: &Node, rows: &[&Row]) -> Result<()> {
         for row in rows {
             let mut rng = self.rng_for(row);
             for _ in 0..DISRUPTIVE_REQUESTS {
@@ -94,9 +94,11 @@ impl Round<'_> {
                 let whole = values::resolve(whole, &mut server.client()?)?;
                 for len in 1..=whole.len() {
                     let (request, manner) = (&whole[..len], Manner::random(&mut rng));
-                    manner.send_and_close(server, request).with_context(|| {
-                        format!("{} ({manner})\n{}", shown(request), last_words(server))
-                    })?;
+                    manner
+                        .send_and_close(server.server()?, request)
+                        .with_context(|| {
+                            format!("{} ({manner})\n{}", shown(request), last_words(server))
+                        })?;
                 }
             }
         }

@@ -2,12 +2,10 @@
 
 use crate::requests::Request;
 use anyhow::{Context, Error, Result, anyhow, ensure};
-use dovetail_tests::durable::{await_field, field, start_in_dir, stop};
-use dovetail_tests::process::{free_port, tail};
-use dovetail_tests::replicas::{await_cluster, await_replication, replicate_from};
+use dovetail_tests::process::tail;
 use dovetail_tests::setup::subject;
 use dovetail_tests::value::shown;
-use dovetail_tests::{Client, Launch, Server, Value, until};
+use dovetail_tests::{Client, Cluster, Launch, Node, Replicated, Server, Value, eventually, until};
 
 /// Requests that show the data which are not in keys. The order of the elements in their replies does not count.
 const OTHER_DATA: [&str; 5] = [
@@ -80,8 +78,6 @@ impl Features {
         }
         if self.cluster {
             launch = launch
-                .option("cluster-enabled", "yes")
-                .option("cluster-port", &free_port()?.to_string())
                 .option("cluster-databases", "16")
                 .option("cluster-node-timeout", "600000");
         }
@@ -100,8 +96,8 @@ impl Features {
 /// The servers of a round.
 pub(super) struct Servers {
     features: Features,
-    pub(super) primary: Server,
-    replica: Server,
+    pub(super) primary: Node,
+    replica: Node,
     /// The server to which MIGRATE moves keys.
     pub(super) target: Server,
     pub(super) to_primary: Client,
@@ -110,41 +106,24 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start(features: Features) -> Result<Self> {
-        let primary = features.launch_with_aof()?.start()?;
-        let replica = features.launch()?.start()?;
-        let mut servers = Self {
+        let primary = Node::new(&features.launch_with_aof()?)?;
+        let replica = Node::new(&features.launch()?)?;
+        let (primary, replica) = if features.cluster {
+            let mut cluster = Cluster::of(vec![primary, replica], &Cluster::even_slots(1))?;
+            cluster.replicate(1, 0)?;
+            (cluster.nodes.remove(0), cluster.nodes.remove(0))
+        } else {
+            let mut group = Replicated::of(primary, vec![replica])?;
+            (group.primary, group.replicas.remove(0))
+        };
+        Ok(Self {
             features,
             to_primary: primary.client()?,
             to_replica: replica.client()?,
             primary,
             replica,
             target: Launch::new(&subject()?).start()?,
-        };
-
-        if features.cluster {
-            servers.form_cluster()?;
-        } else {
-            replicate_from(&servers.replica, servers.primary.port())?;
-        }
-        await_replication(&servers.replica)?;
-        Ok(servers)
-    }
-
-    fn form_cluster(&mut self) -> Result<()> {
-        self.to_primary
-            .expect("CLUSTER ADDSLOTSRANGE 0 16383", "+OK\r\n")?;
-        let id = self.to_primary.say("CLUSTER MYID")?.text();
-        let bus_port = self.to_primary.say("CONFIG GET cluster-port")?.elements()[1].text();
-
-        let meet = format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", self.primary.port());
-        self.to_replica.expect(&meet, "+OK\r\n")?;
-        until("the replica knows its primary", || {
-            let reply = self.to_replica.call(&["CLUSTER", "REPLICATE", &id])?;
-            Ok((!reply.is_error()).then_some(()))
-        })?;
-
-        await_cluster(&mut self.to_primary)?;
-        await_cluster(&mut self.to_replica)
+        })
     }
 
     /// The replication offset of the primary.
@@ -179,7 +158,7 @@ impl Servers {
     }
 
     /// Compares all data with those of the replica, and with those after a restart. Returns the restarted primary.
-    pub(super) fn restart_and_compare(mut self) -> Result<Server> {
+    pub(super) fn restart_and_compare(mut self) -> Result<Node> {
         // The digest of everything comes last, because that of a key tells which turn has caused a difference.
         let keys = self.to_primary.say("KEYS *")?;
         let keys = keys.elements().iter().filter_map(Value::bytes);
@@ -191,25 +170,25 @@ impl Servers {
         self.await_replica()?;
         ensure_replies(&mut self.to_replica, &queries, &expected).context("the replica differs")?;
         for (name, expected) in [("sync_full", "1"), ("sync_partial_ok", "0")] {
-            let count = field(&mut self.to_primary, name)?;
-            ensure!(
-                count == expected,
-                "{name} is {count}:\n{}",
-                tail(&self.replica.log())
-            );
+            self.to_primary
+                .info()?
+                .expect(name, expected)
+                .with_context(|| tail(&self.replica.log()))?;
         }
 
         drop(self.replica);
-        await_field(&mut self.to_primary, "connected_slaves", "0")?;
-        let dir = stop(self.primary)?;
-        let restarted = start_in_dir(&self.features.launch_with_aof()?, dir)?;
-        let mut client = restarted.client()?;
+        self.to_primary.await_field("connected_slaves", "0")?;
+        self.primary.stop()?;
+        self.primary.restart()?;
+        let mut client = self.primary.client()?;
         if self.features.cluster {
-            await_cluster(&mut client)?;
+            eventually([&self.primary], || {
+                client.cluster_info()?.expect("cluster_state", "ok")
+            })?;
         }
         ensure_replies(&mut client, &queries, &expected)
             .context("the data differ after a restart")?;
-        Ok(restarted)
+        Ok(self.primary)
     }
 
     /// Adds the [`last_words`] of each server that no longer answers.
@@ -228,7 +207,7 @@ impl Servers {
 }
 
 /// The beginning of the server's crash report, which has the message of the panic, or else the end of its log.
-pub(super) fn last_words(server: &Server) -> String {
+pub(super) fn last_words(server: &Node) -> String {
     let log = server.log();
     match log.split_once("BUG REPORT START") {
         Some((_, report)) => report
