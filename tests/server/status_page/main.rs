@@ -9,6 +9,7 @@ use dovetail_tests::durable::{start_in_dir, stop};
 use dovetail_tests::process::{Launch, Server, free_port};
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
 use dovetail_tests::setup::subject;
+use dovetail_tests::{Members, Node};
 
 use browser::Page;
 
@@ -152,20 +153,18 @@ fn a_replica_shows_that_its_primary_is_frozen_and_then_dead() -> Result<()> {
 
 #[test]
 fn a_member_without_a_majority_explains_itself_in_a_sentence() -> Result<()> {
-    let ports = [free_port()?, free_port()?, free_port()?];
-    let members = ports.map(|port| format!("127.0.0.1:{port}")).join(" ");
     let metrics_port = free_port()?;
-    let mut server = launch()?
+    let launch = launch()?
         .option("appendonly", "yes")
         .option("replication-mode", "quorum")
-        .option("quorum-members", &members)
-        .option("metrics-port", &metrics_port.to_string())
-        .spawn(ports[0])?;
-    server.wait_ready()?;
+        .option("metrics-port", &metrics_port.to_string());
+    let mut nodes = Node::several(&launch, 3)?;
+    Members::configure(&mut nodes);
+    nodes[0].restart()?;
 
     let mut page = Page::open(metrics_port, DESKTOP)?;
     page.await_text("#problems", "This server knows no elected primary")?;
-    await_alert(&mut page, &mut server, "members-down").map(drop)
+    await_alert(&mut page, nodes[0].server_mut()?, "members-down").map(drop)
 }
 
 #[test]
