@@ -106,13 +106,12 @@ impl<'c> Shard<'c> {
     }
 
     fn field(&mut self, node: NodeId, name: &str) -> String {
-        let info = self
-            .cluster
-            .ask(node, &["INFO", "replication", "persistence"]);
-        let info = info.map(|info| info.text()).unwrap_or_default();
-        let mut lines = info.lines();
-        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.unwrap_or_default().to_owned()
+        self.cluster.field(node, "replication persistence", name)
+    }
+
+    fn shows(&mut self, node: NodeId, name: &str, value: &str) -> bool {
+        self.cluster
+            .shows(node, "replication persistence", name, value)
     }
 
     /// Adds a replica of the first server, with these lines in its configuration.
@@ -153,13 +152,22 @@ impl<'c> Shard<'c> {
     fn await_whole(&mut self) {
         let nodes = self.nodes();
         let is_member = |shard: &mut Self, node| {
-            let id = shard.field(node, "quorum_id");
+            let mut read = |node, name| {
+                shard
+                    .cluster
+                    .info(node, "replication")?
+                    .parse::<String>(name)
+                    .ok()
+            };
+            let Some(id) = read(node, "quorum_id") else {
+                return false;
+            };
             let lists = |other: &NodeId| {
                 // While the members change, the field has the old and the new ones, with `>` between them.
-                let members = shard.field(*other, "quorum_members");
-                members.contains(&id) && !members.contains('>')
+                read(*other, "quorum_members")
+                    .is_some_and(|members| members.contains(&id) && !members.contains('>'))
             };
-            !id.is_empty() && nodes.iter().all(lists) && shard.field(node, "quorum_durable") == "1"
+            nodes.iter().all(lists) && shard.shows(node, "quorum_durable", "1")
         };
         if nodes.len() > 1 {
             self.until("all members", |shard| {
@@ -223,7 +231,7 @@ impl<'c> Shard<'c> {
     fn await_rewrite(&mut self, node: NodeId) {
         self.until("the rewrite", |shard| {
             let fields = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
-            fields.iter().all(|name| shard.field(node, name) == "0")
+            fields.iter().all(|name| shard.shows(node, name, "0"))
         });
     }
 
@@ -392,7 +400,7 @@ fn a_member_continues_the_log_from_a_term_that_it_has_missed() {
         let (primary, _) = shard.write();
         shard.cluster.start(absent);
         shard.until("the resync", |shard| {
-            shard.field(absent, "master_link_status") == "up"
+            shard.shows(absent, "master_link_status", "up")
         });
 
         // Only the member that was absent has the last write, so it is elected.
@@ -492,7 +500,7 @@ fn published_messages_do_not_fill_the_buffer_of_a_failing_aof() {
             .cluster
             .ask(primary, &["SET", "fails", &"v".repeat(10_000)]);
         shard.until("the failure", |shard| {
-            shard.field(primary, "aof_last_write_status") == "err"
+            shard.shows(primary, "aof_last_write_status", "err")
         });
 
         let buffered = shard.field(primary, "aof_buffer_length");
@@ -537,11 +545,9 @@ fn a_replica_with_writes_of_its_own_needs_a_full_resync_after_a_crash() {
             shard.crash(&[replica]);
             shard.await_replica(replica);
             let partial = if request == read { 2 } else { 1 };
-            let stats = shard.cluster.ask(primary, &["INFO", "stats"]);
-            let stats = stats.ok_or("no reply")?.text();
-            assert!(
-                stats.contains(&format!("sync_partial_ok:{partial}\r")),
-                "{stats}"
+            assert_eq!(
+                shard.cluster.field(primary, "stats", "sync_partial_ok"),
+                partial.to_string()
             );
             Ok(())
         });

@@ -2,6 +2,7 @@
 
 use crate::recovery::server::{SimServer, at};
 use dovetail_config::{Config, MemoryOrPercent, Permission, SavePoints};
+use dovetail_tests::Info;
 use dovetail_tests::sim::{ChildPace, SimDisk};
 
 const MB: u64 = 1 << 20;
@@ -83,11 +84,16 @@ impl Rig {
         panic!("{line:.40} is not answered");
     }
 
+    fn info(&mut self) -> Info {
+        Info::new(self.ask("INFO"))
+    }
+
     fn number(&mut self, field: &str) -> u64 {
-        let info = self.ask("INFO");
-        let mut lines = info.lines();
-        let text = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        text.expect(field).parse().expect(field)
+        self.info().number(field).expect("a number")
+    }
+
+    fn shows(&mut self, field: &str, value: &str) -> bool {
+        self.info().text(field).expect("the field exists") == value
     }
 
     fn begin_save(&mut self) {
@@ -99,7 +105,7 @@ impl Rig {
             self.disk.tick();
             self.server.process.tick();
             self.pass(SECOND_US);
-            if self.ask("INFO").contains("current_save_by:none") {
+            if self.shows("current_save_by", "none") {
                 return;
             }
         }
@@ -107,7 +113,7 @@ impl Rig {
     }
 
     fn has_failed(&mut self) -> bool {
-        self.ask("INFO").contains("rdb_last_bgsave_status:err")
+        self.shows("rdb_last_bgsave_status", "err")
     }
 
     fn saves_with_fork(&mut self) -> bool {
@@ -242,11 +248,11 @@ fn a_child_that_exhausts_the_memory_gives_way_to_slices_for_an_hour() {
     rig.server.process.set_unused_memory(6 * MB);
     rig.begin_save();
     rig.pass(SECOND_US);
-    assert!(rig.ask("INFO").contains("current_save_by:fork"));
+    assert!(rig.shows("current_save_by", "fork"));
 
     rig.server.process.set_unused_memory(4 * MB);
     rig.pass(1000);
-    assert!(rig.ask("INFO").contains("current_save_by:slices"));
+    assert!(rig.shows("current_save_by", "slices"));
     assert_eq!(rig.ask("RPUSH other job"), ":1\r\n");
     rig.finish_save();
     assert!(!rig.has_failed());
@@ -274,7 +280,7 @@ fn a_rewrite_that_begins_again_loses_no_write() {
     rig.pass(SECOND_US);
     rig.push_jobs("jobs", 1);
     rig.finish_save();
-    assert!(rig.ask("INFO").contains("aof_last_bgrewrite_status:ok"));
+    assert!(rig.shows("aof_last_bgrewrite_status", "ok"));
     assert_eq!(Rig::with(rig.disk, with_aof).ask("LLEN jobs"), ":42\r\n");
 }
 

@@ -2,6 +2,7 @@
 
 use super::consumer::{decode, envelope};
 use super::server::{START_MS, Server};
+use dovetail_tests::Info;
 use dovetail_tests::sim::SimTopic;
 use serde_json::{Value as Json, json};
 
@@ -362,5 +363,6 @@ fn a_string_with_cold_pages_is_published_whole() {
             .verify()
             .unwrap_or_else(|why| panic!("{line}: {why}"));
     }
-    assert!(!server.say("INFO tiered").text().contains("tiered_pages:0"));
+    let tiered = Info::new(server.say("INFO tiered").text());
+    assert!(tiered.number("tiered_pages").unwrap() > 0);
 }

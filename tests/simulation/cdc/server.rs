@@ -8,6 +8,7 @@ use dovetail_base::{Micros, Now};
 use dovetail_engine::embed::Embedded;
 use dovetail_engine::{EngineOptions, options};
 use dovetail_seam::cold::ColdStore;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::mirror::Mirror;
 use dovetail_tests::sim::SimTopic;
@@ -64,12 +65,8 @@ impl Server {
     }
 
     pub(super) fn info(&mut self, name: &str) -> String {
-        let info = self.say("INFO cdc conditions").text();
-        let mut lines = info.lines();
-        lines
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-            .unwrap_or_default()
-            .to_owned()
+        let info = Info::new(self.say("INFO cdc conditions").text());
+        info.parse(name).expect("the field exists")
     }
 
     /// Lets time pass, and runs one iteration.

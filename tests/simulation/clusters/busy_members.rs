@@ -36,7 +36,7 @@ impl Shard {
         } = Group::new(&mut cluster, count, Topology::Elected, &lines);
         let all_vote = cluster.run_until(SECOND.times(15), LOOK, &mut |cluster| {
             let mut servers = servers.iter();
-            servers.all(|server| field(cluster, *server, "quorum_has_vote") == "1")
+            servers.all(|server| cluster.shows(*server, "replication", "quorum_has_vote", "1"))
         });
         assert!(all_vote, "{}", cluster.event_log());
         cluster.run_for(SECOND);
@@ -45,7 +45,7 @@ impl Shard {
         let index = servers.iter().position(|server| *server == primary);
         disks.swap(0, index.expect("it is a member"));
         Self {
-            epoch: field(&mut cluster, primary, "quorum_epoch"),
+            epoch: cluster.field(primary, "replication", "quorum_epoch"),
             replicas: servers
                 .into_iter()
                 .filter(|server| *server != primary)
@@ -93,7 +93,9 @@ impl Shard {
         assert_eq!(replies, "+OK\r\n".repeat(count), "{log}");
 
         self.cluster.run_for(SECOND);
-        let epoch = field(&mut self.cluster, self.primary, "quorum_epoch");
+        let epoch = self
+            .cluster
+            .field(self.primary, "replication", "quorum_epoch");
         let log = self.cluster.event_log();
         assert_eq!(epoch, self.epoch, "{log}");
         assert!(!log.contains("Too few replicas"), "{log}");
@@ -158,17 +160,9 @@ impl Shard {
     }
 }
 
-fn field(cluster: &mut Cluster, server: NodeId, name: &str) -> String {
-    let info = cluster.ask(server, &["INFO", "replication"]);
-    let info = info.map(|info| info.text()).unwrap_or_default();
-    let mut lines = info.lines();
-    let found = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    found.unwrap_or_default().to_owned()
-}
-
 fn find_primary(cluster: &mut Cluster, servers: &[NodeId]) -> Option<NodeId> {
     let mut servers = servers.iter().copied();
-    servers.find(|server| field(cluster, *server, "quorum_state") == "primary")
+    servers.find(|server| cluster.shows(*server, "replication", "quorum_state", "primary"))
 }
 
 /// `count` writes of `bytes` bytes each.
@@ -384,10 +378,12 @@ fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
         Some(Value::Integer(1))
     );
     shard.assert_undisturbed();
-    let info = shard
-        .cluster
-        .ask(shard.replicas[0], &["INFO", "persistence"]);
-    assert!(info.is_some_and(|info| info.text().contains("rdb_bgsave_in_progress:1")));
+    assert!(shard.cluster.shows(
+        shard.replicas[0],
+        "persistence",
+        "rdb_bgsave_in_progress",
+        "1"
+    ));
 }
 
 #[test]
@@ -523,14 +519,8 @@ fn a_flood_of_messages_is_slowed_down_like_writes() {
     let mut shard = Shard::start(3, &["client-output-buffer-limit replica 6mb 0 0"]);
     shard.slow_down_links();
     let resyncs = |shard: &mut Shard| {
-        let stats = shard.cluster.ask(shard.primary, &["INFO", "stats"]);
-        let stats = stats.expect("it answers").text();
-        Vec::from_iter(
-            stats
-                .lines()
-                .filter(|line| line.starts_with("sync_"))
-                .map(str::to_owned),
-        )
+        let stats = shard.cluster.info(shard.primary, "stats").unwrap();
+        ["sync_full", "sync_partial_ok", "sync_partial_err"].map(|name| stats.number(name).unwrap())
     };
     let before = resyncs(&mut shard);
 

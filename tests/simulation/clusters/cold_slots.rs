@@ -16,10 +16,10 @@ struct Tiered {
 impl Tiered {
     /// A number from INFO.
     fn metric(&self, cluster: &mut Cluster, name: &str) -> usize {
-        let info = cluster.ask(self.node, &["INFO", "tiered"]);
-        let (info, start) = (info.expect("a reply").text(), format!("{name}:"));
-        let text = info.lines().find_map(|line| line.strip_prefix(&start));
-        text.and_then(|it| it.parse().ok()).expect("a number")
+        cluster
+            .field(self.node, "tiered", name)
+            .parse()
+            .expect("a number")
     }
 
     /// Lets the cluster and the disk work until `holds` returns true.

@@ -76,9 +76,7 @@ fn a_primary_that_only_a_minority_cannot_reach_stays() {
 
 /// Whether a sentinel is in TILT.
 fn is_in_tilt(cluster: &mut Cluster, sentinel: NodeId) -> bool {
-    let info = cluster.ask(sentinel, &["INFO", "sentinel"]);
-    let info = info.expect("a sentinel answers").text();
-    info.lines().any(|line| line == "sentinel_tilt:1")
+    cluster.field(sentinel, "sentinel", "sentinel_tilt") == "1"
 }
 
 #[test]

@@ -164,20 +164,17 @@ pub(crate) struct State {
 
 /// Reads the replication state of a server from INFO.
 pub(crate) fn replication_state(cluster: &mut Cluster, server: NodeId) -> State {
-    let info = cluster.ask(server, &["INFO", "replication"]);
-    let info = info.map(|info| info.text()).unwrap_or_default();
-    let field = |name: &str| {
-        let mut lines = info.lines();
-        let found = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        found.unwrap_or_default().to_owned()
+    let Some(info) = cluster.info(server, "replication") else {
+        return State::default();
     };
+    let field = |name| info.text(name).expect("the field exists");
     let is_primary = field("role") == "master";
     State {
         is_primary,
         is_up: is_primary || field("master_link_status") == "up",
         place: (
-            field("master_replid"),
-            field("master_repl_offset").parse().unwrap_or_default(),
+            field("master_replid").to_owned(),
+            field("master_repl_offset").parse().expect("a number"),
         ),
     }
 }

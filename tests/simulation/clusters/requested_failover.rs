@@ -116,11 +116,8 @@ fn a_former_primary_that_has_restarted_keeps_its_clients() {
             cluster.start(old);
             cluster.run_for(Micros::from_secs(4));
 
-            let stats = cluster
-                .ask(old, &["INFO", "commandstats"])
-                .expect("it answers")
-                .text();
-            assert!(!stats.contains("client|kill"), "{stats}");
+            let stats = cluster.info(old, "commandstats").unwrap();
+            assert_eq!(stats.calls("client|kill").unwrap(), 0);
             Ok(())
         });
     }

@@ -284,8 +284,7 @@ impl<'a> Shard<'a> {
     }
 
     fn shows(&mut self, name: &str, value: &str) -> bool {
-        let info = self.say(self.subject, "INFO replication");
-        info.contains(&format!("\n{name}:{value}\r"))
+        self.cluster.shows(self.subject, "replication", name, value)
     }
 
     fn await_field(&mut self, name: &str, value: &str) {

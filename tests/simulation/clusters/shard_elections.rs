@@ -403,8 +403,8 @@ fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
             "CLUSTER INFO",
             "cluster_slots_assigned:0",
         )?;
-        let info = reply(cluster, primary, "INFO replication");
-        ensure(!info.contains("quorum_members:"), &info)
+        let info = cluster.info(primary, "replication").unwrap();
+        ensure(info.get("quorum_members").is_none(), &info.to_string())
     });
 }
 

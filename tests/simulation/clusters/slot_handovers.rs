@@ -230,7 +230,7 @@ fn a_spare_replica_does_not_keep_a_primary_that_the_members_cannot_reach() {
         cluster.check_data_after(1_000);
         let (primary, replicas) = (nodes[0], [nodes[3], nodes[6], nodes[9]]);
         await_reply(cluster, &[primary], "SET b old", "OK")?;
-        let has_vote = |node: &NodeId| reply(cluster, *node, "INFO").contains("has_vote:1");
+        let has_vote = |node: &NodeId| cluster.shows(*node, "replication", "quorum_has_vote", "1");
         let members: Vec<NodeId> = replicas.into_iter().filter(has_vote).collect();
         ensure(members.len() == 2, "one replica is spare")?;
         cluster.partition(&[primary], &members, Traffic::Held);
@@ -272,19 +272,16 @@ fn a_nominee_does_not_copy_from_a_replica_of_its_former_shard() {
         await_reply(cluster, &[moved], "INFO", "quorum_state:nominee")?;
         // A real replica sends this report only if that connection is faster than the bus.
         let behind = shards.source[1];
-        let info = reply(cluster, behind, "INFO");
+        let info = cluster.info(behind, "replication").unwrap();
         let [id, shard, position] =
-            ["quorum_id:", "quorum_shard:", "quorum_position:"].map(|name| {
-                let value = info.lines().find_map(|line| line.strip_prefix(name));
-                value.expect("a field of INFO")
-            });
+            ["quorum_id", "quorum_shard", "quorum_position"].map(|name| info.text(name).unwrap());
         let (promise, _) = position.split_once('+').ok_or(position)?;
         let report = format!("{id}:replica:{promise}:true:false:0:{shard}:{position}");
         let node = ask(cluster, behind, "MYID");
         let _open = cluster.post(moved, &["REPLCONF", "quorum", &report, "node", &node]);
         cluster.run_for(SECOND);
-        let info = reply(cluster, moved, "INFO");
-        ensure(!info.contains("quorum_shard"), &info)
+        let info = cluster.info(moved, "replication").unwrap();
+        ensure(info.get("quorum_shard").is_none(), &info.to_string())
     });
 }
 

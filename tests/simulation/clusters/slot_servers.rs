@@ -119,11 +119,15 @@ impl SlotServers {
             let mut are_ready = true;
             for node in &self.nodes {
                 are_ready &= ask(cluster, *node, "INFO").contains("cluster_state:ok");
-                let role = cluster.ask(*node, &["INFO", "replication"]);
-                let role = role.map(|role| role.text()).unwrap_or_default();
-                are_ready &= role.contains("role:master") || role.contains("link_status:up");
-                // A new linearizable shard refuses writes until all its founders have acknowledged.
-                are_ready &= !role.contains("quorum_members:!");
+                are_ready &= cluster.info(*node, "replication").is_some_and(|info| {
+                    let has_role = info.get("role") == Some("master")
+                        || info.get("master_link_status") == Some("up");
+                    // A new linearizable shard refuses writes until all its founders have acknowledged.
+                    has_role
+                        && info
+                            .get("quorum_members")
+                            .is_none_or(|members| !members.starts_with('!'))
+                });
                 owners.push(owned_slots(&ask(cluster, *node, "NODES")));
             }
             last = format!("{owners:#?}");

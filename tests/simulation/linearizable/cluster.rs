@@ -3,7 +3,6 @@
 use super::options::Options;
 use super::run::{Run, Setting};
 use super::shard::{Server, Shard};
-use crate::clusters::slot_handovers::reply;
 use crate::clusters::slot_servers::{SlotServers, ask};
 use crate::clusters::slot_takeovers::own_line;
 use dovetail_base::Micros;
@@ -54,7 +53,7 @@ impl Setting for Bus {
             !cluster.is_running(node)
                 || own_line(cluster, node).contains(&id)
                 || ask(cluster, node, "INFO").contains("cluster_state:fail")
-                || reply(cluster, node, "INFO replication").contains("quorum_election:off")
+                || cluster.shows(node, "replication", "quorum_election", "off")
         })
     }
 

@@ -3,7 +3,6 @@
 use super::availability::{Connection, assert_sent_away};
 use super::election::{await_write, with_three};
 use super::script::say;
-use super::shard::field;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::Traffic;
@@ -41,10 +40,9 @@ fn assert_replica_without_primary(cluster: &mut Cluster, member: NodeId) {
     assert_eq!(role, "*5 $5 slave $1 ? :0 $7 connect :-1");
     assert!(say(cluster, member, "HELLO").contains("role $7 replica"));
 
-    let info = cluster.ask(member, &["INFO", "replication"]);
-    let info = info.expect("it runs").text();
+    let info = cluster.info(member, "replication").unwrap();
     let names = ["role", "master_host", "master_port", "master_link_status"];
-    let values = names.map(|name| field(&info, name));
+    let values = names.map(|name| info.text(name).unwrap());
     assert_eq!(values, ["slave", "?", "0", "down"]);
 
     for question in ["MASTER", "GET-MASTER-ADDR-BY-NAME"] {

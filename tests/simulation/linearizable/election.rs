@@ -2,7 +2,7 @@
 
 use super::options::{Durability, Mode, Options};
 use super::run::{Run, Setting};
-use super::shard::{Server, Shard, field};
+use super::shard::{Server, Shard};
 use crate::clusters::run_more;
 use crate::tiering::copy_files;
 use dovetail_base::Micros;
@@ -118,12 +118,7 @@ pub(super) fn await_write(
 }
 
 fn epoch(cluster: &mut Cluster, member: NodeId) -> String {
-    let info = cluster.ask(member, &["INFO", "replication"]);
-    field(
-        &info.map(|info| info.text()).unwrap_or_default(),
-        "quorum_epoch",
-    )
-    .to_owned()
+    cluster.field(member, "replication", "quorum_epoch")
 }
 
 #[test]

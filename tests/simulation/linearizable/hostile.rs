@@ -5,10 +5,11 @@ use super::election::{Members, start};
 use super::options::{Durability, Mode, Options};
 use super::run::{Run, Setting};
 use super::script::{await_reply, say, shard};
-use super::shard::{Shard, field, takes_write};
+use super::shard::{Shard, takes_write};
 use crate::clusters::group::Group;
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
+use dovetail_tests::Info;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 use dovetail_tests::sim::{SimPeer, Traffic};
@@ -39,13 +40,14 @@ impl Setting for Attacked {
         servers.retain(|server| run.cluster.is_running(*server));
 
         for server in servers.iter().copied() {
-            let own = info(run.cluster, server);
+            let own = run.cluster.info(server, "replication");
             let other = run.any(&servers);
-            let other = info(run.cluster, other);
-            let id = run.any(&["1", field(&other, "quorum_id")]);
+            let other = run.cluster.info(other, "replication");
+            let other_id = other.as_ref().and_then(|info| info.get("quorum_id"));
+            let id = run.any(&["1", other_id.unwrap_or_default()]);
             let epoch = run.any(&[1, 1000, i64::MAX]);
 
-            for attack in attacks(&own, id, epoch) {
+            for attack in own.iter().flat_map(|own| attacks(own, id, epoch)) {
                 if let Some(mut peer) = run.cluster.post(server, &words(LOGIN)) {
                     for command in attack.split(", ") {
                         peer.write(&request(&words(command)));
@@ -65,15 +67,20 @@ fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
-fn info(cluster: &mut Cluster, server: NodeId) -> String {
-    let info = cluster.ask(server, &["INFO", "replication"]);
-    info.map(|info| info.text()).unwrap_or_default()
+fn info(cluster: &mut Cluster, server: NodeId) -> Info {
+    cluster.info(server, "replication").expect("it answers")
+}
+
+fn field<'a>(info: &'a Info, name: &str) -> &'a str {
+    info.text(name).expect("the field exists")
 }
 
 /// Requests in the name of the server `id`, for the server that has replied `info`. Each is for a connection of its own.
-fn attacks(info: &str, id: &str, epoch: i64) -> [String; 5] {
-    let (shard, history) = (field(info, "quorum_shard"), field(info, "master_replid"));
-    let position = field(info, "quorum_position");
+fn attacks(info: &Info, id: &str, epoch: i64) -> [String; 5] {
+    let history = field(info, "master_replid");
+    // A server that has lost its files has no shard and no position yet.
+    let [shard, position] =
+        ["quorum_shard", "quorum_position"].map(|name| info.get(name).unwrap_or_default());
     let promise = position.split('+').next().unwrap_or_default();
     let vote = format!("REPLCONF quorum {id}:replica:{promise}:true:false:0:{shard}:{position}");
     let everything = i64::MAX;
@@ -229,7 +236,11 @@ fn a_backup_tool_that_stops_reading_does_not_hold_up_the_snapshot_of_a_member() 
     backup.write(&request(&words("REPLCONF capa eof")));
     backup.write(&request(&words("PSYNC ? -1")));
     cluster.run_for(Micros::from_secs(2));
-    assert!(info(cluster, primary).contains("state=wait_bgsave"));
+    assert!(
+        info(cluster, primary)
+            .replicas()
+            .any(|it| it.get("state") == Some("wait_bgsave"))
+    );
 
     // After a change in another mode, the member needs a full resync.
     let leave = "CONFIG SET replication-mode async, REPLICAOF NO ONE, FLUSHALL, CONFIG SET replication-mode quorum";

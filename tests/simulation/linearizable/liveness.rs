@@ -5,7 +5,7 @@
 use super::adversary::{Adversary, create};
 use super::options::{Mode, Options};
 use super::run::{Run, Setting};
-use super::shard::{field, takes_write};
+use super::shard::takes_write;
 use dovetail_base::Micros;
 use dovetail_quorum::{Members, ServerId};
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
@@ -27,14 +27,14 @@ impl Healthy {
         if !cluster.is_running(node) {
             return None;
         }
-        let info = cluster.ask(node, &["INFO", "replication"])?.text();
-        if field(&info, "quorum_complete") != "1" {
+        let info = cluster.info(node, "replication")?;
+        if info.get("quorum_complete")? != "1" {
             return None;
         }
         Some(Self {
             node,
-            id: ServerId::parse(field(&info, "quorum_id"))?,
-            members: Members::parse(field(&info, "quorum_members"))?,
+            id: ServerId::parse(info.get("quorum_id")?)?,
+            members: Members::parse(info.get("quorum_members")?)?,
         })
     }
 }

@@ -1,6 +1,5 @@
 //! What operators do to a shard: they found it from existing servers, restore it, change its members, and lose its DNS.
 
-use super::shard::field;
 use crate::clusters::run_more;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
@@ -113,7 +112,16 @@ impl Site<'_> {
     }
 
     fn info(&mut self, server: usize, name: &str) -> String {
-        field(&self.say(server, "INFO replication"), name).to_owned()
+        self.cluster
+            .field(self.servers[server].0, "replication", name)
+    }
+
+    fn shows(&mut self, server: usize, name: &str, value: &str) -> bool {
+        let node = self.servers[server].0;
+        self.cluster.is_alive(node)
+            && self
+                .cluster
+                .shows(node, "replication persistence", name, value)
     }
 
     fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
@@ -136,7 +144,7 @@ impl Site<'_> {
             let mut all = members.iter().copied();
             primary = all.find(|it| site.say(*it, "SET probe 1") == "OK");
             let votes = |it: &usize| {
-                site.info(*it, "quorum_has_vote") == "1" && site.info(*it, "quorum_durable") == "1"
+                site.shows(*it, "quorum_has_vote", "1") && site.shows(*it, "quorum_durable", "1")
             };
             primary.is_some() && members.iter().all(votes)
         });
@@ -171,9 +179,8 @@ impl Site<'_> {
         for replica in [1, 2] {
             self.await_reply(replica, "GET price", "early");
             self.until("the AOF is written", |site| {
-                let info = site.say(replica, "INFO persistence");
-                field(&info, "aof_rewrite_in_progress") == "0"
-                    && field(&info, "aof_rewrite_scheduled") == "0"
+                site.shows(replica, "aof_rewrite_in_progress", "0")
+                    && site.shows(replica, "aof_rewrite_scheduled", "0")
             });
         }
     }
@@ -396,7 +403,7 @@ fn a_copy_of_a_member_confirms_no_write_in_its_name() {
         site.replace_files(3, &[("quorum.conf", &promise)]);
         site.restart(3, MEMBERS);
         site.until("the copy follows", |site| {
-            site.info(3, "master_link_status") == "up"
+            site.shows(3, "master_link_status", "up")
         });
 
         site.stop(original);
@@ -419,7 +426,7 @@ fn a_copy_outside_the_list_confirms_no_write_of_a_primary_that_has_never_met_the
         let follow = format!("replication-mode quorum\nreplicaof s{primary} 6379");
         site.restart(3, &follow);
         site.until("the copy follows", |site| {
-            site.info(3, "quorum_durable") == "1"
+            site.shows(3, "quorum_durable", "1")
         });
 
         site.stop(1 - primary);
@@ -435,7 +442,7 @@ fn an_unlisted_replica_counts_for_neither_wait_nor_min_replicas() {
             "replication-mode quorum\nreplicaof s{primary} 6379"
         ));
         site.until("the outsider follows", |site| {
-            site.info(3, "quorum_durable") == "1"
+            site.shows(3, "quorum_durable", "1")
         });
         site.cluster.run_for(ELECTION);
 
@@ -481,7 +488,7 @@ fn a_listed_copy_of_a_member_claims_no_vote_until_it_is_emptied() {
         site.replace_files(copy, &[("quorum.conf", &promise)]);
         site.restart(copy, MEMBERS);
         site.until("the copy follows", |site| {
-            site.info(copy, "quorum_durable") == "1"
+            site.shows(copy, "quorum_durable", "1")
         });
         assert_eq!(site.info(copy, "quorum_has_vote"), "0");
 

@@ -30,7 +30,7 @@ fn spare_replicas_found_no_second_shard_with_a_primary_that_has_lost_its_data() 
     let primary = servers[0];
     await_reply(cluster, primary, "SET k v", "+OK");
     cluster.run_for(Micros::from_secs(5));
-    let is_member = |node: &_| say(cluster, *node, "INFO replication").contains("has_vote:1");
+    let is_member = |node: &_| cluster.shows(*node, "replication", "quorum_has_vote", "1");
     let (members, spares): (Vec<_>, Vec<_>) = servers[1..].iter().copied().partition(is_member);
     assert_eq!(spares.len(), 2);
     cluster.partition(&[primary], &members, Traffic::Refused);

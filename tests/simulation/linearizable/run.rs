@@ -233,7 +233,13 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let infos = self.shards.iter().flat_map(|it| it.infos(self.cluster));
-        let mut infos: Vec<String> = infos.map(|info| info.replace("\r\n", " ")).collect();
+        let mut infos: Vec<String> = infos
+            .map(|info| {
+                info.map_or("no reply".to_owned(), |info| {
+                    info.to_string().replace("\r\n", " ")
+                })
+            })
+            .collect();
         // In a cluster, a whole shard does not serve if slots have no owner.
         let servers = self.servers().into_iter();
         infos.extend(servers.map(|node| own_line(self.cluster, node)));

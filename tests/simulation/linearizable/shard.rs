@@ -2,6 +2,7 @@
 
 use super::recorder::Recorder;
 use dovetail_base::hash_slot::{SLOTS, slot_of};
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
@@ -86,34 +87,40 @@ impl Shard {
 
     /// Whether all servers have a vote and follow one primary, and the members are among them.
     fn is_whole(&self, cluster: &mut Cluster) -> bool {
-        let infos = self.infos(cluster);
-        let is_primary = |info: &&String| field(info, "role") == "master";
+        let infos: Option<Vec<Info>> = self.infos(cluster).into_iter().collect();
+        let Some(infos) = infos else {
+            return false;
+        };
+        let is_primary = |info: &&Info| info.get("role") == Some("master");
         let [primary] = infos.iter().filter(is_primary).collect::<Vec<_>>()[..] else {
             return false;
         };
-        let follows = |info: &String| {
-            field(info, "master_link_status") == "up"
-                && field(info, "master_replid") == field(primary, "master_replid")
+        let agrees = |info: &Info, name| info.get(name) == primary.get(name);
+        let follows = |info: &Info| {
+            info.get("master_link_status") == Some("up") && agrees(info, "master_replid")
         };
-        let runs = |id: &str| infos.iter().any(|info| field(info, "quorum_id") == id);
-        let has_vote = |info: &String| {
-            let members = field(info, "quorum_members");
-            field(info, "quorum_complete") != "0"
-                // With an AOF that is still being rewritten, a server would lose its vote again in a crash.
-                && field(info, "quorum_durable") == field(primary, "quorum_durable")
-                && members == field(primary, "quorum_members")
-                && members.split(',').all(runs)
+        let runs = |id: &str| infos.iter().any(|info| info.get("quorum_id") == Some(id));
+        let has_vote = |info: &Info| {
+            // A shard in another mode has no votes.
+            let Some(members) = info.get("quorum_members") else {
+                return info.get("quorum_id").is_none();
+            };
+            info.get("quorum_complete") == Some("1")
+// With an AOF that is still being rewritten, a server would lose its vote again in a crash.
+&& agrees(info, "quorum_durable")
+&& agrees(info, "quorum_members")
+&& members.split(',').all(runs)
         };
-        let mut infos = infos.iter();
-        infos.all(|info| (info == primary || follows(info)) && has_vote(info))
+        infos
+            .iter()
+            .all(|info| (info == primary || follows(info)) && has_vote(info))
     }
 
     /// What each server says in INFO about replication.
-    pub(super) fn infos(&self, cluster: &mut Cluster) -> Vec<String> {
+    pub(super) fn infos(&self, cluster: &mut Cluster) -> Vec<Option<Info>> {
         let info = |server: &Server| {
             let is_alive = cluster.is_alive(server.node);
-            let info = is_alive.then(|| cluster.ask(server.node, &["INFO", "replication"]));
-            info.flatten().map(|info| info.text()).unwrap_or_default()
+            is_alive.then(|| cluster.info(server.node, "replication"))?
         };
         self.servers.iter().map(info).collect()
     }
@@ -134,11 +141,4 @@ fn key_in(part: u16) -> String {
     let mut keys = (0..u16::MAX).map(|number| format!("p{number}"));
     let key = keys.find(|key| slot_of(key.as_bytes()) / (SLOTS / 16) == part);
     key.expect("keys are spread over all slots")
-}
-
-/// The value of a field of INFO; empty if it is missing.
-pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
-    let mut lines = info.lines();
-    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.unwrap_or_default()
 }

@@ -9,6 +9,7 @@ use dovetail_simulator::{
     ClusterOptions, Error, ErrorKind, Failure, Group, GroupOptions, Interest, Mode, Node,
     Simulation, Value, explore,
 };
+use dovetail_tests::Info;
 use std::io::{Read, Write};
 use std::time::{Duration, SystemTime};
 
@@ -210,8 +211,8 @@ fn a_subscriber_loses_a_reply_only_after_its_command_has_run() -> Outcome {
         let Value::Bulk(stats) = sim.call(app, server, &["INFO", "commandstats"])? else {
             panic!("INFO replies with a string");
         };
-        let stats = String::from_utf8_lossy(&stats);
-        assert!(stats.contains("cmdstat_subscribe:calls=2,"), "{stats}");
+        let stats = Info::new(String::from_utf8_lossy(&stats));
+        assert_eq!(stats.calls("subscribe").unwrap(), 2);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use super::behaviour::{Rig, value};
 use dovetail_base::Micros;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::BlockFaults;
@@ -38,8 +39,8 @@ pub(super) fn rewrite(rig: &mut Rig) {
     rig.until("aof_rewrite_in_progress", 0);
     assert!(!rig.ask("BGREWRITEAOF FAST").is_error());
     rig.until("aof_rewrite_in_progress", 0);
-    let info = rig.ask("INFO persistence").text();
-    assert!(info.contains("aof_last_bgrewrite_status:ok"), "{info}");
+    let info = Info::new(rig.ask("INFO persistence").text());
+    assert_eq!(info.get("aof_last_bgrewrite_status"), Some("ok"));
 }
 
 /// The errors that the fields of the hash give. All other fields must be right.
@@ -298,9 +299,12 @@ fn info_shows_a_pending_rewrite_until_the_checkpoint_is_replaced() {
 
     let conn = rig.node.connect();
     let commands = ["CONFIG SET persistence-backend hybrid", "INFO persistence"];
-    let info = rig.node.ask_all(conn, &commands).remove(1).text();
-    let pending = ["aof_rewrite_scheduled:1", "aof_rewrite_in_progress:1"];
-    assert!(pending.iter().any(|line| info.contains(line)), "{info}");
+    let info = Info::new(rig.node.ask_all(conn, &commands).remove(1).text());
+    let pending = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
+    assert!(
+        pending.iter().any(|name| info.number(name).unwrap() == 1),
+        "{info}"
+    );
 
     rig.until("aof_rewrite_scheduled", 0);
     rig.until("aof_rewrite_in_progress", 0);

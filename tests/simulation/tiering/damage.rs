@@ -1,6 +1,7 @@
 //! A damaged cold value fails snapshots, and the operator gets out of that by deleting its key.
 
 use super::behaviour::{Rig, value};
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::sim::Call;
 
@@ -16,8 +17,8 @@ fn damaged(way: &str) -> Rig {
 /// Waits for the end of the running snapshot. Returns whether it has succeeded.
 fn is_saved(rig: &mut Rig) -> bool {
     rig.until("rdb_bgsave_in_progress", 0);
-    let info = rig.ask("INFO persistence").text();
-    info.contains("rdb_last_bgsave_status:ok")
+    let info = Info::new(rig.ask("INFO persistence").text());
+    info.text("rdb_last_bgsave_status").expect("a status") == "ok"
 }
 
 fn is_refused(rig: &mut Rig, command: &str) -> bool {

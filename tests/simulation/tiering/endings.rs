@@ -10,6 +10,7 @@ use crate::seeds;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::value::request;
 
@@ -238,9 +239,9 @@ fn end_link_to_primary(seed: u64) {
         }
         _ => drop(run.node.ask_all(run.admin, order)),
     }
-    let offset = format!("master_repl_offset:{}\r\n", run.writes.complete);
-    let info = run.node.ask(run.admin, "INFO replication").text();
-    assert!(info.contains(&offset), "{ending}: not {offset} in {info}");
+    let info = Info::new(run.node.ask(run.admin, "INFO replication").text());
+    let offset = info.parse("master_repl_offset").ok();
+    assert_eq!(offset, Some(run.writes.complete), "{ending}: {info}");
     run.expect_writes(&ending);
 }
 

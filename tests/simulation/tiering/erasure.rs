@@ -3,6 +3,7 @@
 use super::behaviour::{Rig, value};
 use super::small_writes::push_out;
 use dovetail_base::Micros;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::sim::BlockFaults;
 
@@ -15,10 +16,9 @@ fn is_on_disk(rig: &Rig, text: &str) -> bool {
 }
 
 fn status(rig: &mut Rig) -> String {
-    let info = rig.ask("INFO persistence").text();
-    let mut lines = info.lines();
-    let status = lines.find_map(|line| line.strip_prefix("aof_last_erasure_status:"));
-    status.expect("the server is tiered").to_owned()
+    let info = Info::new(rig.ask("INFO persistence").text());
+    info.parse("aof_last_erasure_status")
+        .expect("the server is tiered")
 }
 
 /// Runs an erasure, calls `meanwhile` until INFO says that it has ended, and returns its status.
@@ -166,8 +166,8 @@ fn an_erasure_makes_do_with_little_room_and_fails_without_any() {
             assert!(!format!("{:?}", tier.refusal()).contains("Failed"));
         };
         assert_eq!(erase_during(&mut rig, never_refuses), expected);
-        let info = rig.ask("INFO persistence").text();
-        assert!(info.contains(&format!("aof_last_bgrewrite_status:{expected}")));
+        let info = Info::new(rig.ask("INFO persistence").text());
+        assert_eq!(info.get("aof_last_bgrewrite_status"), Some(expected));
         assert_eq!(is_on_disk(&rig, SECRET), expected == "err");
 
         rig.cold.set_faults(BlockFaults::default());

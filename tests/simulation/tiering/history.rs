@@ -6,6 +6,7 @@ use dovetail_aof::FileChecksum;
 use dovetail_aof::history::{Base, Catalog, Segment};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::Disk as _;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
@@ -111,7 +112,9 @@ impl Diary {
     }
 
     fn has_alert(&mut self, name: &str) -> bool {
-        self.ask("INFO everything").text().contains(name)
+        Info::new(self.ask("INFO everything").text())
+            .get(name)
+            .is_some()
     }
 
     fn catalog(&self) -> Catalog {
@@ -338,12 +341,12 @@ fn an_erasure_without_tiering_is_incomplete_until_the_purge() {
         diary.set_retention(retention);
         diary.ask("BGREWRITEAOF");
         diary.idle(2);
-        let info = diary.ask("INFO persistence").text();
-        assert!(info.contains("erasure_status:incomplete"), "{info}");
+        let info = Info::new(diary.ask("INFO persistence").text());
+        assert_eq!(info.get("aof_last_erasure_status"), Some("incomplete"));
 
         purge(&diary.disk);
-        let info = diary.ask("INFO persistence").text();
-        assert!(info.contains("erasure_status:ok"), "{info}");
+        let info = Info::new(diary.ask("INFO persistence").text());
+        assert_eq!(info.get("aof_last_erasure_status"), Some("ok"));
     }
 }
 

@@ -10,6 +10,7 @@ use super::workload::pick;
 use super::{Kind, Storage};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{BlockFaults, SimBlocks, SimDisk};
@@ -367,16 +368,18 @@ impl Life {
                         .as_ref()
                         .is_some_and(|second| *second != self.policy)
                 } else {
+                    let tiered = Info::new(info.as_str());
+                    let number = |name| tiered.number(name).expect("a number");
                     // A script may have fetched values since it began without memory.
                     error.contains("script")
                         // A long value may not fit although the store is not full.
-                        || !info.contains("max_disk:0")
+                        || number("tiered_max_disk") > 0
                         // EXEC fetches the values of the queued commands, also if one of them was refused.
                         || is_transaction
                         // A value with pages counts as hot, also if only its directory is left.
-                        || !info.contains("tiered_pages:0")
-                        || info.contains("state:failed")
-                        || info.contains("hot_entries:0")
+                        || number("tiered_pages") > 0
+                        || tiered.get("tiered_state") == Some("failed")
+                        || number("tiered_hot_entries") == 0
                 };
                 if has_reason {
                     Ok(())
@@ -576,8 +579,8 @@ impl Life {
         }
         // The memory of the new connection may have spilled values, which keep the store busy until they are written.
         self.come_to_rest(run)?;
-        let info = self.server.ask(conn, "INFO tiered").text();
-        if info.contains("tiered_state:ok") {
+        let info = Info::new(self.server.ask(conn, "INFO tiered").text());
+        if info.get("tiered_state") == Some("ok") {
             Ok(())
         } else {
             Err(format!("{info}the store takes no values"))

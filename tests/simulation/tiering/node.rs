@@ -12,6 +12,7 @@ use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Close, Endpoint, Event, Reading, SocketInfo, Wake};
+use dovetail_tests::Info;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::read_config;
@@ -497,11 +498,8 @@ impl Node {
         } else {
             "INFO memory stats persistence"
         };
-        let info = self.ask(conn, sections).text();
-        let start = format!("{name}:");
-        let text = info.lines().find_map(|line| line.strip_prefix(&start));
-        let number = text.and_then(|it| it.parse().ok());
-        number.unwrap_or_else(|| panic!("INFO has no number {name}"))
+        let info = Info::new(self.ask(conn, sections).text());
+        info.number(name).expect("a number")
     }
 
     /// Ends the process at once. The files stay as they are.

@@ -2,9 +2,9 @@
 
 use crate::clusters::group::{SOON, differences};
 use crate::clusters::slot_servers::SlotServers;
-use crate::linearizable::shard::field;
 use dovetail_aof::write;
 use dovetail_base::Micros;
+use dovetail_tests::Info;
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::sim::cluster::{Cluster, NodeId, ServerProgram};
 use dovetail_tests::sim::{SimBlocks, SimDisk, Traffic};
@@ -91,22 +91,26 @@ impl<'c> Members<'c> {
         self.disks[index.expect("a member")].peek(&path).is_some()
     }
 
-    /// A section of INFO. It is empty if the server does not run.
-    fn section(&mut self, node: NodeId, section: &str) -> String {
+    /// A section of INFO. `None` if the server does not run.
+    fn section(&mut self, node: NodeId, section: &str) -> Option<Info> {
         let is_running = self.cluster.is_running(node);
-        let info = is_running.then(|| self.cluster.ask(node, &["INFO", section]));
-        info.flatten().map(|info| info.text()).unwrap_or_default()
+        is_running.then(|| self.cluster.info(node, section))?
     }
 
     pub(super) fn info(&mut self, node: NodeId, section: &str, name: &str) -> String {
-        field(&self.section(node, section), name).to_owned()
+        self.cluster.field(node, section, name)
     }
 
-    /// The sum of a counter over all members.
+    fn shows(&mut self, node: NodeId, name: &str, value: &str) -> bool {
+        self.cluster.is_running(node) && self.cluster.shows(node, "replication", name, value)
+    }
+
+    /// The sum of a counter over all members that run.
     fn total(&mut self, section: &str, name: &str) -> u64 {
         let nodes = self.nodes.clone().into_iter();
         nodes
-            .map(|node| self.info(node, section, name).parse().unwrap_or(0))
+            .filter_map(|node| self.section(node, section))
+            .map(|info| info.number(name).expect("a counter"))
             .sum()
     }
 
@@ -119,7 +123,7 @@ impl<'c> Members<'c> {
     }
 
     pub(super) fn has_diverged(&mut self, node: NodeId) -> bool {
-        self.info(node, "replication", "quorum_diverged") == "1"
+        self.shows(node, "quorum_diverged", "1")
     }
 
     /// Sends commands over a new connection. It does not wait for replies, which a primary without a majority never sends.
@@ -165,7 +169,7 @@ impl<'c> Members<'c> {
 
     fn find_primary(&mut self, nodes: &[NodeId]) -> Option<NodeId> {
         let mut nodes = nodes.iter().copied();
-        nodes.find(|node| self.info(*node, "replication", "quorum_state") == "primary")
+        nodes.find(|node| self.shows(*node, "quorum_state", "primary"))
     }
 
     /// Waits until one of `nodes` is a primary.
@@ -196,12 +200,13 @@ impl<'c> Members<'c> {
 
         self.until("all follow one primary", LOOK, &|members| {
             let states = nodes.iter().map(|node| {
-                let info = members.section(*node, "replication");
-                ["quorum_has_vote", "quorum_durable", "quorum_position"]
-                    .map(|name| field(&info, name).to_owned())
+                let info = members.section(*node, "replication")?;
+                info.expect("quorum_has_vote", "1").ok()?;
+                info.expect("quorum_durable", "1").ok()?;
+                info.parse::<String>("quorum_position").ok()
             });
-            let states = Vec::from_iter(states);
-            states[0][..2] == ["1", "1"] && states.iter().all(|state| *state == states[0])
+            let states: Vec<_> = states.collect();
+            states[0].is_some() && states.iter().all(|state| *state == states[0])
         });
 
         // A key can expire between two of these questions, so a difference counts only if it lasts.

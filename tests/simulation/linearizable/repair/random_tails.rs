@@ -141,12 +141,15 @@ impl<'c> Run<'c> {
         self.members.cluster.set_delay(old, new, delay);
 
         // A repair takes at least that delay, and a full resync ends with the new position.
-        let position =
-            |members: &mut Members<'_>| members.info(old, "replication", "quorum_position");
+        let position = |members: &mut Members<'_>| {
+            let info = members.cluster.info(old, "replication")?;
+            info.parse::<String>("quorum_position").ok()
+        };
         let epoch = self.members.info(new, "replication", "quorum_epoch") + "@";
         self.members
             .until("it begins to rejoin", Micros::from_millis(4), &|members| {
-                members.has_diverged(old) || position(members).starts_with(&epoch)
+                members.has_diverged(old)
+                    || position(members).is_some_and(|it| it.starts_with(&epoch))
             });
 
         self.write(new, 6);

@@ -18,9 +18,9 @@ pub use sentinel::{CrashAtSave, SentinelProgram};
 pub use server::{ServerProgram, read_config};
 pub use slot_history::SlotHistory;
 
-use crate::Value;
 use crate::setup::{by_depth, is_long};
 use crate::value::request;
+use crate::{Info, Value};
 use dovetail_base::Micros;
 use dovetail_simulator::parts::{Checks, Machines, SimPeer};
 use std::ops::{Deref, DerefMut};
@@ -87,6 +87,27 @@ impl Cluster {
     /// there is no reply.
     pub fn ask<A: AsRef<[u8]>>(&mut self, node: NodeId, words: &[A]) -> Option<Value> {
         self.ask_all(node, &[words])?.pop()
+    }
+
+    /// Asks for some sections of `INFO`, separated by spaces. Returns `None` if there is no reply.
+    pub fn info(&mut self, node: NodeId, sections: &str) -> Option<Info> {
+        let words: Vec<&str> = ["INFO"].into_iter().chain(sections.split(' ')).collect();
+        Some(Info::new(self.ask(node, &words)?.text()))
+    }
+
+    /// Whether a machine answers, and has a field with this value in some sections of `INFO`.
+    pub fn shows(&mut self, node: NodeId, sections: &str, name: &str, value: &str) -> bool {
+        self.info(node, sections)
+            .is_some_and(|info| info.get(name) == Some(value))
+    }
+
+    /// A field in some sections of `INFO`.
+    ///
+    /// # Panics
+    /// When there is no reply, or no such field.
+    pub fn field(&mut self, node: NodeId, sections: &str, name: &str) -> String {
+        let info = self.info(node, sections).expect("the machine answers");
+        info.text(name).expect("the field exists").to_owned()
     }
 
     /// Sends a command and does not wait. The connection closes when the peer is dropped.
