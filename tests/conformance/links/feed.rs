@@ -91,8 +91,8 @@ fn a_consumer_that_is_too_far_behind_gets_a_snapshot_and_a_warning() {
     rig.write();
     rig.write_much();
     rig.write_much();
-    rig.await_field("replication_log_behind_bytes", "");
-    rig.await_field("replication_log_state", "waiting");
+    rig.await_field("replication_log_behind_bytes", None);
+    rig.await_field("replication_log_state", Some("waiting"));
     rig.write();
 
     health.set(Health::Good);

@@ -14,7 +14,7 @@ use dovetail_seam::replication::{LinkEntry, LinkSettings, OpenLink};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
-use dovetail_tests::{Value, until};
+use dovetail_tests::{Info, Value, until};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -132,23 +132,23 @@ impl Rig {
     fn disconnect(&mut self) {
         let host = self.cluster.address(self.server).ip();
         self.run(&[&format!("REPLICAOF {host} 1")]);
-        self.await_field("replication_log_behind_bytes", "");
+        self.await_field("replication_log_behind_bytes", None);
         self.run(&["REPLICAOF NO ONE"]);
     }
 
-    /// A field of INFO. Empty if it is missing.
-    fn field(&mut self, name: &str) -> String {
-        let info = self.run(&["INFO replication stats"]);
-        let mut lines = info.lines();
-        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.unwrap_or_default().to_owned()
+    fn info(&mut self) -> Info {
+        Info::new(self.run(&["INFO replication stats"]))
     }
 
-    /// The deadline is in real time, because the link may have threads.
-    fn await_field(&mut self, name: &str, value: &str) {
-        let reached = until(&format!("{name}:{value}"), || {
+    fn field(&mut self, name: &str) -> String {
+        self.info().parse(name).expect("the field exists")
+    }
+
+    /// With `None`, it waits until the field is gone. The deadline is in real time, because the link may have threads.
+    fn await_field(&mut self, name: &str, value: Option<&str>) {
+        let reached = until(&format!("{name}: {value:?}"), || {
             self.cluster.run_for(LOOK);
-            Ok((self.field(name) == value).then_some(()))
+            Ok((self.info().get(name) == value).then_some(()))
         });
         assert!(reached.is_ok(), "{reached:?}\n{}", self.cluster.event_log());
     }
@@ -159,7 +159,10 @@ impl Rig {
             self.cluster.run_for(LOOK);
             // A stream without bytes has nothing to acknowledge, even before the snapshot is stored.
             let has_stream = self.field("master_repl_offset") != "0";
-            Ok((has_stream && self.field("replication_log_behind_bytes") == "0").then_some(()))
+            Ok(
+                (has_stream && self.info().get("replication_log_behind_bytes") == Some("0"))
+                    .then_some(()),
+            )
         });
         assert!(
             acknowledged.is_ok(),
@@ -173,7 +176,7 @@ impl Rig {
             self.run(&["DEBUG DIGEST"]),
             "the link has stored other data"
         );
-        assert_eq!(self.field("replication_log_problem"), "");
+        assert_eq!(self.info().get("replication_log_problem"), None);
     }
 }
 
@@ -221,7 +224,7 @@ pub fn a_closed_connection_is_resumed_without_a_snapshot(mut rig: Rig) {
     rig.disconnect();
     rig.write();
 
-    rig.await_field("sync_partial_ok", "1");
+    rig.await_field("sync_partial_ok", Some("1"));
     rig.assert_copied();
     assert_eq!(rig.field("sync_full"), "1");
 }
@@ -235,7 +238,7 @@ pub fn a_gap_is_filled_by_a_snapshot(mut rig: Rig) {
         rig.run(&[&config, "DEBUG CHANGE-REPL-ID"]);
         rig.disconnect();
         rig.write();
-        rig.await_field("sync_full", snapshots);
+        rig.await_field("sync_full", Some(snapshots));
         rig.write();
         rig.assert_copied();
     }
@@ -250,11 +253,11 @@ pub fn the_link_pauses_while_its_server_is_a_replica(mut rig: Rig) {
     let host = rig.cluster.address(primary).ip();
 
     rig.run(&[&format!("REPLICAOF {host} 6379")]);
-    rig.await_field("master_link_status", "up");
+    rig.await_field("master_link_status", Some("up"));
     rig.cluster.run_for(Micros::from_secs(10));
     assert_eq!(
-        rig.field("replication_log_behind_bytes"),
-        "",
+        rig.info().get("replication_log_behind_bytes"),
+        None,
         "the link is connected"
     );
 
