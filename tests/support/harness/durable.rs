@@ -410,29 +410,6 @@ pub fn ensure_same(expected: &Contents, got: &Contents) -> Result<()> {
     Ok(())
 }
 
-/// A field of INFO; empty if it does not exist.
-///
-/// # Errors
-/// When the connection is gone.
-pub fn field(client: &mut Client, name: &str) -> Result<String> {
-    let info = client.say("INFO everything")?.text();
-    Ok(info
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        .unwrap_or_default()
-        .to_owned())
-}
-
-/// Waits until a field of INFO has this value.
-///
-/// # Errors
-/// When that takes too long.
-pub fn await_field(client: &mut Client, name: &str, value: &str) -> Result<()> {
-    until(&format!("{name}:{value}"), || {
-        Ok((field(client, name)? == value).then_some(()))
-    })
-}
-
 /// Waits until no child process saves or rewrites anything.
 ///
 /// # Errors
