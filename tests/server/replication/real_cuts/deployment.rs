@@ -131,8 +131,13 @@ impl<'a> Deployment<'a> {
             .try_for_each(|node| node.await_field("quorum_has_vote", "1"))
     }
 
+    /// Fails if the process has ended by itself.
     pub(super) fn kill(&mut self, host: usize) -> Result<()> {
-        self.nodes[host].kill()
+        let node = &mut self.nodes[host];
+        if let Ok(server) = node.server_mut() {
+            server.assert_alive()?;
+        }
+        node.kill()
     }
 
     /// Removes the AOF of a killed server.
@@ -218,10 +223,6 @@ fn start_with_sentinels(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
 }
 
 fn start_cluster(nodes: Vec<Node>) -> Result<Vec<Node>> {
-    let shards = Topology::Cluster.shards();
-    let cluster = Cluster::of(nodes, &Cluster::even_slots(shards.try_into()?))?;
-    for host in shards..cluster.nodes.len() {
-        cluster.replicate(host, host % shards)?;
-    }
-    Ok(cluster.nodes)
+    let slots = Cluster::even_slots(Topology::Cluster.shards().try_into()?);
+    Ok(Cluster::with_replicas(nodes, &slots)?.nodes)
 }
