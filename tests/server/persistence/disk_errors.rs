@@ -342,7 +342,7 @@ fn a_rewrite_without_disk_space_changes_nothing(setup: &Setup) -> Result<()> {
 
 /// The name of the server in its error texts.
 fn name(client: &mut Client) -> Result<&'static str> {
-    let valkey = client.info()?.text("server_name")? == "valkey";
+    let valkey = client.info()?.get("server_name") == Some("valkey");
     Ok(if valkey { "Valkey" } else { "Redis" })
 }
 
