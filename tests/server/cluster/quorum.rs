@@ -25,7 +25,7 @@ fn cluster() -> Result<Cluster> {
 }
 
 fn has(node: &Node, name: &str, value: &str) -> Result<bool> {
-    Ok(node.client()?.info_of("replication")?.text(name)? == value)
+    Ok(node.client()?.info_of("replication")?.get(name) == Some(value))
 }
 
 /// The two replicas of a primary.
@@ -93,11 +93,11 @@ fn redis_keeps_a_reassigned_slot_when_a_member_that_missed_the_change_is_elected
     let durable = quorum(3)?.option("appendonly", "yes");
     let mut cluster = Cluster::create(&vec![durable.option("appendfsync", "always"); 9], 2)?;
     let [voter, absent] = replicas_of(&cluster, 0)?;
-    until("the members have votes that outlive a restart", || {
-        let [one, other] =
-            [voter, absent].map(|member| has(&cluster.nodes[member], "quorum_has_vote", "1"));
-        Ok((one? && other?).then_some(()))
-    })?;
+    for member in [voter, absent] {
+        // The votes must outlive a restart.
+        cluster.nodes[member].await_field("quorum_has_vote", "1")?;
+        cluster.nodes[member].await_field("quorum_durable", "1")?;
+    }
 
     let redis = launch_redis7()?.option("cluster-require-full-coverage", "no");
     let redis = cluster.add(&redis, None)?;
