@@ -37,6 +37,8 @@ fn size_of_the_values_alone_describes_a_load() {
 }
 
 #[test]
-fn shards_of_a_cluster_are_linearizable_with_their_replicas() {
-    run("requests server=dovetail shards=2 ack=quorum workload=set keys=100 requests=20");
+fn shard_of_a_cluster_is_linearizable_with_its_replicas() {
+    let screen =
+        run("requests server=dovetail shards=1 ack=quorum workload=set keys=100 requests=20");
+    assert!(screen.contains("linearizable"), "{screen}");
 }

@@ -112,7 +112,7 @@ fn reads_and_writes_have_their_own_latencies_for_each_mode_and_rate() {
         let rows = record.matches(&format!("\"ack={mode}\"")).count();
         assert_eq!(rows, 2, "{mode}: {record}");
     }
-    for part in ["\"histograms\":{\"get\":", "},\"set\":"] {
+    for part in ["\"histograms\":{\"get\":", ",\"set\":"] {
         assert_eq!(record.matches(part).count(), 6, "{part}: {record}");
     }
 }
