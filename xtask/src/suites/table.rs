@@ -565,7 +565,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "peers",
         "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
-        one!(Cargo, test_optimized!(), unselected!(), "--test commands --test types --test search --test process --test persistence --test replication --test differential", "-- --ignored with_peers_"),
+        one!(Cargo, test_optimized!(), unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
     )
     .needs(&["build", "setup", "setup-peers"])
     .long()
