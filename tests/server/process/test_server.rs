@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_server::{ErrorKind, Fault, TestServer};
 use dovetail_tests::durable::send_signal;
 use dovetail_tests::process::TempDir;
-use dovetail_tests::{Address, Client, Setup, each_poller, until};
+use dovetail_tests::{Address, Client, Info, Setup, each_poller, until};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -361,10 +361,7 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
 
     control.send_raw(b"TEST.CLOCK ADVANCE 3600000\r\nINFO clients\r\nCLIENT LIST\r\n")?;
     let replies = control.read_many(3)?;
-    ensure!(
-        replies[1].text().contains("blocked_clients:0"),
-        "{replies:?}"
-    );
+    Info::new(replies[1].text()).expect("blocked_clients", "0")?;
     ensure!(replies[2].text().contains(" age=3600 "), "{replies:?}");
     ensure!(blocked[0].read()?.is_null());
     ensure!(blocked[1].read()?.integer() == Some(0));

@@ -6,6 +6,7 @@ use super::run::Run;
 use super::searcher::Searcher;
 use super::workload::pick;
 use dovetail_base::{ConnId, Micros};
+use dovetail_tests::Info;
 use dovetail_tests::sim::BlockFaults;
 
 /// The replica reads at most this many bytes in an iteration.
@@ -90,7 +91,8 @@ impl Replica {
         self.node.tick();
         let info = self.node.take_replies(conn).pop();
         self.node.close(conn);
-        let is_up = info.is_some_and(|it| it.text().contains("master_link_status:up"));
+        let is_up =
+            info.is_some_and(|it| Info::new(it.text()).get("master_link_status") == Some("up"));
         is_up && self.link.is_some() && self.unread.is_empty()
     }
 
