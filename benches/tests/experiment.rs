@@ -140,7 +140,8 @@ fn pollers_take_overrides_and_count_every_system_call() {
 
 #[test]
 fn persistence_shows_no_costs_for_a_rate_that_it_has_not_reached() {
-    let line = "persistence persistence=hybrid-always workload=get+set clients=1 rate=1M keys=10 sample=0.05 seconds=0.01 uptime=0";
+    let line = "persistence persistence=hybrid-always workload=get+set clients=1 rate=1M keys=10 sample=0.05 seconds=0.01 uptime=0 \
+        auto-aof-rewrite-min-size=1000";
     let run = run(line).unwrap();
     assert_eq!(commands(&run.rows[0]), ["get", "set"]);
 

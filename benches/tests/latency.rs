@@ -72,7 +72,7 @@ fn each_replay_starts_from_the_rdb_file() {
     for benchmark in ["latency speed=1,2", "requests pipeline=1,2"] {
         let line = format!("{benchmark} workload=m.txt rdb=dump.rdb --rounds 1");
         let record = record(&folder, &line);
-        let replayed = r#""label":"replayed","kind":"median","values":[3.0]"#;
+        let replayed = r#""label":"replayed","kind":"median","unit":"number","values":[3.0]"#;
         assert_eq!(record.matches(replayed).count(), 2, "{record}");
         assert!(record.contains("notreplayed:WAIT(1)"), "{record}");
         assert!(!record.contains("\"errors\""), "{record}");

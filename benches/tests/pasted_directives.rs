@@ -43,7 +43,9 @@ fn blocks(
     {
         row["invalid"] = Value::Null;
         let system = row["system"].to_string();
-        for metric in row["metrics"].as_array_mut().context("no metrics")? {
+        let metrics = row["metrics"].as_array_mut().context("no metrics")?;
+        metrics.retain(|metric| metric["label"] != "saturated rounds");
+        for metric in metrics {
             let label = metric["label"].as_str().context("no label")?;
             let value = figure(&system, label).map_or(metric["values"][0].clone(), Value::from);
             metric["values"] = json!(vec![value; 8]);

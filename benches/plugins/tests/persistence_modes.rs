@@ -4,12 +4,21 @@
 mod common;
 
 use std::fs;
+use std::path::Path;
 
 use dovetail_testkit::process::TempDir;
 
 use common::{persistence, values_of};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
+
+/// The exported table of the screen, without the marks that a row gets if one of its few writes is slow.
+fn side_by_side(folder: &Path) -> String {
+    fs::read_to_string(folder.join("paper/persistence-side-by-side.csv"))
+        .expect("the table was exported")
+        .replace("rdb (saturated)", "rdb (default)")
+        .replace(" (saturated)", "")
+}
 
 #[test]
 fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
@@ -25,8 +34,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
         "{screen}"
     );
 
-    let table =
-        fs::read_to_string(folder.path().join("paper/persistence-side-by-side.csv")).unwrap();
+    let table = side_by_side(folder.path());
     assert!(
         table.starts_with(",can lose,write latency,CPU time,disk writes,restart"),
         "{table}"
@@ -86,13 +94,13 @@ fn swept_window_reaches_the_backend_of_the_tutorial() {
     let latencies = values_of(&record, "p50 write latency, us");
     assert!(latencies.len() == 2 && latencies[1] > 50_000.0, "{record}");
 
-    let exported = |name: &str| fs::read_to_string(folder.path().join("paper").join(name)).unwrap();
-    let conditions = exported("persistence-conditions.txt");
+    let conditions =
+        fs::read_to_string(folder.path().join("paper/persistence-conditions.txt")).unwrap();
     assert!(
         conditions.contains("backend-parameters group-commit.window=200000"),
         "{conditions}"
     );
-    let table = exported("persistence-side-by-side.csv");
+    let table = side_by_side(folder.path());
     assert!(table.contains("\ngroup-commit-always window=0,"), "{table}");
 }
 
