@@ -48,9 +48,11 @@ fn answer(mut socket: TcpStream) -> io::Result<()> {
     let mut replies = Vec::new();
 
     loop {
+        // Both calls of a request are counted before its reply, so an INFO that follows the reply includes them.
+        let read = socket.read(&mut received);
         WAITS.fetch_add(1, Relaxed);
         SYSCALLS.fetch_add(1, Relaxed);
-        match socket.read(&mut received)? {
+        match read? {
             0 => return Ok(()),
             len => input.extend_from_slice(&received[..len]),
         }
