@@ -119,6 +119,7 @@ struct Save {
 }
 
 pub(super) fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    trial.system.ensure_killable()?;
     let mut load = experiment::load(trial)?;
     if let Pace::Rate(schedule) = &mut load.pace {
         schedule.length = trial.get(SAMPLE);
