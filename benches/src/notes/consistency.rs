@@ -130,7 +130,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
 }
 
 fn lane(row: &Row) -> Option<Lane> {
-    if row.invalid.is_some() {
+    if row.flaw().is_some() {
         return None;
     }
     let (replied, replicated) = (row.get(LATENCY)?, row.get(LAG)?);

@@ -28,11 +28,11 @@ impl<'a> Results<'a> {
 
     /// The metric of the first row that `selector` describes.
     ///
-    /// Fails if there is no such row, if it is invalid, or if it has too few rounds for a verdict.
+    /// Fails if there is no such row, if it is invalid or saturated, or if it has too few rounds for a verdict.
     pub(crate) fn sample(&self, selector: &str, metric: Metric) -> Result<Sample<'a>> {
         let row = self.selected(selector).next();
         let row = row.with_context(|| format!("'{selector}' was not measured"))?;
-        if let Some(reason) = &row.invalid {
+        if let Some(reason) = row.flaw() {
             bail!("'{selector}' is invalid: {reason}");
         }
         let found = row.series(metric);
