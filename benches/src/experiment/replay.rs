@@ -9,7 +9,7 @@ use crate::load::recorded::{Recording, Replay};
 use crate::load::workload::is_recording;
 use crate::measure::Recorder;
 use crate::record::{Metric, Row, Section, Unit};
-use crate::report::screen::Screen;
+use crate::report::screen::{Screen, listed};
 use crate::round::{Outline, Round};
 use crate::server::initial_keys::SetupTimes;
 
@@ -21,6 +21,10 @@ pub(crate) const RECORDED_WRITES: Metric =
 pub(crate) const RECORDED_REQUESTS: Metric =
     Metric::detail("recorded requests per second", Unit::PerSecond);
 const REPLAYED_REQUESTS: Metric = Metric::detail("replayed", Unit::Number);
+const REACHED_PACE: Metric = Metric::detail("recorded pace reached", Unit::Percent);
+
+/// A screen names the rows whose replay has reached less than this percentage of the recorded pace.
+const KEPT_PACE: f64 = 90.0;
 
 /// The beginning of the note that says what was replayed.
 const REPLAYED: &str = "Replayed ";
@@ -52,6 +56,7 @@ pub(super) fn judge(replay: &Replay, recorder: &Recorder, row: &mut Row) -> Resu
     row.put(RECORDED_WRITES, recording.writes_per_second());
     row.put(RECORDED_REQUESTS, recording.requests_per_second());
     row.put(REPLAYED_REQUESTS, recorder.requests as f64);
+    row.put(REACHED_PACE, replay.reached_pace.map(|share| 100.0 * share));
     row.note(format!("{REPLAYED}{}", replay.description()));
     if !recording.skipped.is_empty() {
         let names: Vec<_> = recording
@@ -92,12 +97,49 @@ pub(crate) fn setup_times(run: Outline<'_>) -> Option<SetupTimes> {
     is_recording(path).then(|| measure().unwrap_or_default())
 }
 
-/// Adds a warning to the advice of `screen` if the recorded server may be Redis.
-pub(crate) fn warn_about_redis(section: &Section, mut screen: Screen) -> Screen {
+/// Adds a warning to the advice of `screen` if a replay has fallen behind, and one if the recorded server may be Redis.
+pub(crate) fn with_warnings(section: &Section, mut screen: Screen) -> Screen {
+    screen
+        .advice
+        .conclusion
+        .extend(warning_about_pace(&screen.rows));
+
     // Only Dovetail has this directive.
     let may_be_redis = !section.recorded_directives.contains_key("poller");
     if may_be_redis && caption(section).is_some() {
         screen.advice.warn_about_redis();
     }
     screen
+}
+
+fn warning_about_pace(rows: &[Row]) -> Option<String> {
+    let late: Vec<_> = rows
+        .iter()
+        .filter(|row| row.get(REACHED_PACE).is_some_and(|pace| pace < KEPT_PACE))
+        .map(|row| row.system.as_str())
+        .collect();
+    (!late.is_empty()).then(|| {
+        format!(
+            "With {}, the replay fell behind the recorded pace, so the application might too. The latencies are for that lower pace.",
+            listed(&late, "and")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::row::row;
+
+    #[test]
+    fn only_a_replay_that_is_usually_late_is_named() {
+        let mut rows = ["stalled", "slow"].map(|name| row("sample=1", name, "", &[]));
+        for (stalled, slow) in [(99.0, 60.0), (40.0, 70.0), (98.0, 95.0)] {
+            rows[0].put(REACHED_PACE, stalled);
+            rows[1].put(REACHED_PACE, slow);
+        }
+        assert_eq!(warning_about_pace(&rows[..1]), None);
+        let warning = warning_about_pace(&rows).unwrap();
+        assert!(warning.starts_with("With slow, the replay"), "{warning}");
+    }
 }

@@ -90,7 +90,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     servers: "server=dovetail",
     directives: &[("maxmemory-policy", Only::Never)],
     need: need_of_traces,
-    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    screen: Some(|section| Some(replay::with_warnings(section, screen::screen(section)?))),
     expected_seconds: Some(expected_seconds),
     ..Benchmark::DEFAULT
 };

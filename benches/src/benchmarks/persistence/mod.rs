@@ -73,7 +73,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
             .then_some("server=dovetail, because only its power failures are emulated")
     },
     completes_saves: true,
-    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    screen: Some(|section| Some(replay::with_warnings(section, screen::screen(section)?))),
     expected_seconds: Some(expected_seconds),
     ..Benchmark::DEFAULT
 };

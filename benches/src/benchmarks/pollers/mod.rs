@@ -40,7 +40,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     servers: "server=dovetail poller=all",
     directives: &[ack::MODE, ack::COPIES],
     need,
-    screen: Some(|section| Some(replay::warn_about_redis(section, screen::screen(section)?))),
+    screen: Some(|section| Some(replay::with_warnings(section, screen::screen(section)?))),
     expected_seconds: Some(expected_seconds),
     ..Benchmark::DEFAULT
 };

@@ -64,7 +64,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ],
     need,
     screen: Some(|section| {
-        Some(replay::warn_about_redis(
+        Some(replay::with_warnings(
             section,
             super::screen::screen(section)?,
         ))

@@ -30,6 +30,8 @@ const POLLING: Duration = Duration::from_micros(300);
 const POLLED_ONE_IN: u32 = 5;
 /// A reply that takes longer than this is late for another reason than the wakeup, even on a virtual machine.
 const WAKEUP_MAX: Duration = Duration::from_millis(1);
+/// The length of a shorter run says more about its last reply than about its pace.
+const PACED_MIN: Duration = Duration::from_millis(50);
 
 /// In a faithful replay, at most one in this many requests fails, and one in this many keys is missing or left over.
 const TOLERATED_ONE_IN: u64 = 100;
@@ -120,6 +122,8 @@ pub(crate) struct Replay {
     polled: Polled,
     /// The requests of the last run that got an error.
     failed: u64,
+    /// The share of the recorded pace that the last run has reached, if it was a sample whose clients wait for their replies.
+    pub(crate) reached_pace: Option<f64>,
     pub(crate) log: ReplyLog,
 }
 
@@ -163,6 +167,7 @@ impl Replay {
             control_error: None,
             polled: Polled::default(),
             failed: 0,
+            reached_pace: None,
             log: ReplyLog::default(),
         };
         replay.ask_for_ids()?;
@@ -279,14 +284,14 @@ impl Replay {
         }
 
         recorder.elapsed = begin.elapsed();
+        let recorded = recording.steps[..end]
+            .last()
+            .map_or(Duration::ZERO, |step| step.time.saturating_sub(origin));
+        let is_paced = plan.clients == Clients::AsRecorded && recorder.elapsed >= PACED_MIN;
+        self.reached_pace = is_paced.then(|| recorded.div_duration_f64(recorder.elapsed));
         if is_open_loop {
-            let last = recording.steps[..end]
-                .last()
-                .map_or(origin, |step| step.time);
             recorder.offer = Some(Offer {
-                length: last
-                    .saturating_sub(origin)
-                    .div_f64(plan.speed.unwrap_or(1.0)),
+                length: recorded.div_f64(plan.speed.unwrap_or(1.0)),
                 requests: recorder.requests,
                 has_backlog: false,
                 lags,
