@@ -265,6 +265,21 @@ fn a_child_that_exhausts_the_memory_gives_way_to_slices_for_an_hour() {
 }
 
 #[test]
+fn a_child_whose_file_takes_the_memory_may_finish() {
+    let mut rig = Rig::with_queue();
+    rig.disk.set_in_memory(true);
+    rig.server.process.set_available_memory(160 * MB);
+    rig.server.process.set_unused_memory(6 * MB);
+    rig.begin_save();
+
+    rig.server.process.set_unused_memory(MB);
+    rig.pass(SECOND_US);
+    assert!(rig.shows("current_save_by", "fork"));
+    rig.finish_save();
+    assert!(!rig.has_failed());
+}
+
+#[test]
 fn a_rewrite_that_begins_again_loses_no_write() {
     let with_aof = |config: &mut Config| config.persistence.appendonly = true;
     let mut rig = Rig::with(SimDisk::new(1), with_aof);

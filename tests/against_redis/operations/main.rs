@@ -1,7 +1,7 @@
 //! Compares operations with Redis 8.8: restarts, crashes, lost files, syncs, failovers, and swaps of the program.
 //!
-//! The rule: with the same configuration, Dovetail keeps at least what Redis keeps, recovers by itself where Redis does,
-//! and moves or deletes no data on a guess.
+//! The rule: with the same configuration, Dovetail ends each script with the data that Redis has, recovers by itself where
+//! Redis does, and moves or deletes no data on a guess.
 //!
 //! Shape: a seed gives a `script` for two or three servers. It runs on three `group`s at once: one of Redis, one of
 //! Dovetail, and a mix of both. After each step, the `comparison` waits until all is quiet. Then each server must have

@@ -6,14 +6,14 @@ use super::caches::Caches;
 use super::forkless::{Route, Slices};
 use super::save::SaveContext;
 use super::save_method::{Alternative, purge_if_short};
-use super::state::{PersistenceState, RunningSave, SavedBy};
+use super::state::{PersistenceState, RunningSave, SavedBy, folder};
 use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
 use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::Micros;
-use dovetail_config::{Permission, SnapshotMethod};
+use dovetail_config::{Config, Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Compression, Target, WriteChecksum, Writer};
@@ -407,12 +407,13 @@ impl PersistenceState {
             SavedBy::Slices(_) => "in slices, without a child process".to_owned(),
         };
 
-        // Only a child that `auto` has chosen can be replaced by slices.
+        // Only a child that `auto` has chosen can be replaced by slices. On a tmpfs, its file may be what takes the memory,
+        // and slices would need their copies on top of that file.
         let is_watched = matches!(by, SavedBy::Child(_))
             && context.config.persistence.snapshot_method == SnapshotMethod::Auto
-            && to
-                .file()
-                .is_none_or(|save| save.format == persistence::Format::Rdb);
+            && to.file().is_none_or(|save| {
+                save.format == persistence::Format::Rdb && !self.are_files_in_memory(context.config)
+            });
 
         self.saves_begun += 1;
         self.running = Some(RunningSave {
@@ -431,6 +432,12 @@ impl PersistenceState {
             _cold: options.cold.clone(),
         });
         name
+    }
+
+    /// Whether `dir` is on a file system such as tmpfs.
+    fn are_files_in_memory(&self, config: &Config) -> bool {
+        let space = self.disk.borrow_mut().space(&folder(config));
+        space.is_ok_and(|space| space.is_in_memory)
     }
 
     /// Counts a fork, which has stopped this process for `stopped_us` microseconds.

@@ -85,6 +85,7 @@ pub(super) struct Faults {
     rules: Vec<Rule>,
     chances: Vec<Chance>,
     pub(super) capacity: Option<u64>,
+    pub(super) is_in_memory: bool,
     pub(super) short_writes: u64,
     pub(super) crash_call: Option<u64>,
     /// Crash in a call of this kind, after this many further ones.

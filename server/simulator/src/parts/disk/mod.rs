@@ -155,6 +155,11 @@ impl SimDisk {
         self.state().faults.capacity = bytes;
     }
 
+    /// Makes the disk say that its files take memory, as those of a tmpfs do.
+    pub fn set_in_memory(&self, is_in_memory: bool) {
+        self.state().faults.is_in_memory = is_in_memory;
+    }
+
     /// Of 256 writes, this many accept only a part of the bytes.
     pub fn set_short_writes(&self, of_256: u64) {
         self.state().faults.short_writes = of_256;
@@ -811,7 +816,7 @@ impl Disk for SimDisk {
         Ok(DiskSpace {
             free_bytes: total_bytes.saturating_sub(state.used()),
             total_bytes,
-            is_in_memory: false,
+            is_in_memory: state.faults.is_in_memory,
             is_writable: true,
         })
     }
