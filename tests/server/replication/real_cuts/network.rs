@@ -23,6 +23,9 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new(hosts: usize) -> Result<Self> {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+        // A node reserves a port on 127.0.0.1 of this namespace.
+        shell("ip link set lo up")?;
+
         let own = fs::read_link("/proc/self/ns/net")?;
         let mut holders = Vec::new();
         for host in 0..hosts {
