@@ -360,7 +360,9 @@ mod tests {
             "requests",
             "latency",
             "engine",
+            "pollers",
             "persistence",
+            "replication",
             "snapshots",
             "resync",
         ];

@@ -399,7 +399,11 @@ pub(crate) fn names() -> Vec<&'static str> {
 
 /// Whether a value of the parameter `workload` is the path of a recording.
 pub(crate) fn is_recording(text: &str) -> bool {
-    let looks_like_path = text.contains('/') && !text.contains(' ');
+    // `JSON.GET` is a command, and `get:0.5` a mix with a wrong weight.
+    let has_extension = text
+        .rsplit_once('.')
+        .is_some_and(|(_, end)| end.starts_with(|first: char| first.is_ascii_lowercase()));
+    let looks_like_path = (text.contains('/') || has_extension) && !text.contains(' ');
     !names().contains(&text) && (looks_like_path || Path::new(text).is_file())
 }
 
