@@ -297,7 +297,7 @@ pub(crate) fn begin_manual_failover(state: &mut NodeState) {
     }
 }
 
-/// Asks the replica with the most data to take over. Returns whether there is one that can.
+/// Asks the replica with the most data to take over, among those that answer. Returns whether there is one that can.
 pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     let me = state.table.me();
     let is_serving = state.is_ok || state.replication.may_lack_data;
@@ -313,7 +313,9 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
         let link = node.links().find(|link| state.links.is_open(*link))?;
         Some((key, node, link))
     });
-    let best = replicas.max_by_key(|(_, node, _)| (!node.is_down(), node.offset));
+    // Redis and Valkey ignore the request. Only Dovetail reads provisional claims, which tells them apart.
+    let answers = |node: &Node| node.links().any(|link| state.links.reads_provisional(link));
+    let best = replicas.max_by_key(|(_, node, _)| (!node.is_down(), answers(node), node.offset));
     let Some((replica, _, link)) = best else {
         return false;
     };

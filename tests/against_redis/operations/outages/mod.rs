@@ -49,6 +49,12 @@ fn a_cache_of_two_servers_recovers_from_a_reboot_after_a_failover() -> Result<()
     compare_script(&Script::with_rebooted_cache())
 }
 
+#[test]
+#[ignore = "needs a long run"]
+fn a_primary_that_has_lost_its_files_asks_a_replica_that_answers() -> Result<()> {
+    compare_script(&Script::with_deaf_replica())
+}
+
 /// Runs the script of a seed.
 pub(crate) fn compare(seed: u64) -> Result<()> {
     compare_script(&Script::generate(seed))

@@ -132,6 +132,33 @@ impl Script {
         }
     }
 
+    /// A primary loses its files. In the mix, only one of its replicas can be asked to take over.
+    pub(super) fn with_deaf_replica() -> Self {
+        let (deaf, willing) = (Name(1), Name(2));
+        let start_dovetail = |server| Step::Start {
+            server,
+            in_mix: Program::Dovetail,
+        };
+        Self {
+            mode: Mode::Cluster(Validity::RecentData),
+            watcher_in_mix: Program::Redis,
+            servers: vec![Persistence::Aof, Persistence::Aof, Persistence::Snapshots],
+            steps: vec![
+                start_dovetail(FIRST_PRIMARY),
+                Step::Watch,
+                start(deaf),
+                start_dovetail(willing),
+                Step::Replicate,
+                Step::Write(0..KEYS_PER_WRITE),
+                Step::Crash(vec![FIRST_PRIMARY, deaf]),
+                Step::LoseFiles(FIRST_PRIMARY),
+                start(deaf),
+                start_dovetail(FIRST_PRIMARY),
+                Step::Write(KEYS_PER_WRITE..2 * KEYS_PER_WRITE),
+            ],
+        }
+    }
+
     /// The sentinel remembers a failover that two servers without persistence have forgotten.
     pub(super) fn with_rebooted_cache() -> Self {
         let replica = Name(1);
