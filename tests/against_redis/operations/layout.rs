@@ -103,6 +103,12 @@ impl Layout {
         }
         None
     }
+
+    /// Whether three running servers follow each other in a circle.
+    pub(crate) fn is_circle_of_three(&self) -> bool {
+        let has_one_replica = |name| self.replicas_of(name).count() == 1;
+        self.0.len() == 3 && self.names().all(has_one_replica)
+    }
 }
 
 impl Index<Name> for Layout {

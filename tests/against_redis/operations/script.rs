@@ -264,9 +264,14 @@ impl Generator {
         Name(self.rng.random_range(0..self.layout.0.len()))
     }
 
+    /// Leaves the step out if it would close a circle of three replicas.
     fn add(&mut self, step: Step) {
-        self.layout.apply(&step);
-        self.steps.push(step);
+        let mut after = self.layout.clone();
+        after.apply(&step);
+        if !after.is_circle_of_three() {
+            self.layout = after;
+            self.steps.push(step);
+        }
     }
 }
 
