@@ -98,6 +98,8 @@ impl Machine {
 
         let mut machine = program("timeout", RUN_MAX_S);
         machine.arg(tools.join("usr/bin").join(self.emulator));
+        let modules = tools.join("usr/lib/x86_64-linux-gnu/qemu");
+        machine.env("QEMU_MODULE_DIR", modules);
         machine.args(self.options.split(' '));
         machine.args("-smp 2 -m 2G -nodefaults -display none -serial stdio -no-reboot".split(' '));
         for firmware in ["usr/share/qemu", "usr/share/seabios"] {

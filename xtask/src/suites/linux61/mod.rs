@@ -30,6 +30,8 @@ const MACHINE: Machine = Machine {
 /// The Debian packages that are unpacked besides the kernel.
 const TOOLS: &[&str] = &[
     MACHINE.package,
+    // The emulator of x86-64 is a module in this package.
+    "qemu-system-common",
     "qemu-system-data",
     "seabios",
     "busybox-static",
