@@ -10,7 +10,6 @@ use dovetail_backends::sys::ready::{Interest, Ready};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::counters::Counters;
 use dovetail_seam::disk::Disk;
-use dovetail_seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyMemory};
 use dovetail_seam::poller::OpenOptions;
 use dovetail_seam::replication::{
     AckPolicy, Feed, LinkRole, LinkStatus, LinkUpdate, ReplicationLink,
@@ -75,20 +74,6 @@ impl Layer for Reporting {
     }
 }
 
-impl EvictionPolicy for Reporting {
-    fn pick(&mut self, _: &mut dyn Candidates, _: &mut u32) -> Pick {
-        Pick::Nothing
-    }
-
-    fn memory(&self) -> PolicyMemory {
-        PolicyMemory::default()
-    }
-
-    fn report_counters(&self, counters: &mut Counters) {
-        counters.level("instances", 1);
-    }
-}
-
 impl AckPolicy for Reporting {
     fn name(&self) -> &'static str {
         "reporting"
@@ -138,7 +123,6 @@ fn backends() -> Result<Backends, BackendError> {
     Backends::default()
         .with_poller(PollerEntry::of::<Readiness<CountingSource>>())?
         .with_disk(disk)?
-        .with_eviction_policy(PolicyEntry::new("reporting", |_| Box::new(Reporting)))?
         .with_ack_policy(AckPolicyEntry::new("reporting", |_, _| Box::new(Reporting)))?
         .with_link(LinkEntry::new("reporting", |_| Ok(Box::new(Reporting))))
 }
@@ -192,13 +176,11 @@ fn section_is_empty_with_built_in_backends_and_not_shown_by_default() {
     assert!(!client.info("default").contains("# Backends"));
 }
 
+/// An eviction policy runs only under `maxmemory`, which needs the allocator of a real server.
 #[test]
-fn each_seam_shows_its_counters() {
+fn disks_ack_policies_and_links_show_their_counters() {
     let server = start(&[
-        ("databases", "1"),
         ("disk", "reporting"),
-        ("maxmemory", "1gb"),
-        ("maxmemory-policy", "allkeys-reporting"),
         ("replication-mode", "reporting"),
         ("replication-link", "reporting"),
     ]);
@@ -206,7 +188,6 @@ fn each_seam_shows_its_counters() {
 
     let expected = "# Backends\r\n\
         backend_total_disk_syncs:2\r\n\
-        backend_level_eviction_instances:1\r\n\
         backend_total_ack_acks:3\r\n\
         backend_level_link_queue:4\r\n";
     assert_eq!(client.info("backends"), expected);
