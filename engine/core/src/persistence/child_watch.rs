@@ -4,7 +4,9 @@
 //! A host that does not know its free memory leaves the child alone, as Redis does.
 
 use super::bgsave::begin_save_again;
+use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
+use crate::timers::refresh_time;
 use dovetail_base::Micros;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
@@ -29,12 +31,23 @@ pub(super) fn spare_memory(host: &mut dyn Host) -> Option<u64> {
 
 /// Checks the memory of a running child, if that is due. Call it between the turns of clients.
 #[inline]
-pub(super) fn watch_child(server: &mut ServerState) {
+pub(crate) fn watch_child(server: &mut ServerState) {
     let running = server.persistence.running_save();
     let due = running.and_then(|save| save.next_memory_check);
     if due.is_some_and(|due| due <= server.latest_time().monotonic) {
         check_memory(server);
     }
+}
+
+/// Whether [`watch_child`] must run before the next change from the primary. Those changes come in no turns.
+#[inline]
+pub(crate) fn is_child_check_due(ctx: &mut ServerCtx<'_>) -> bool {
+    let running = ctx.server.persistence.running_save();
+    let Some(due) = running.and_then(|save| save.next_memory_check) else {
+        return false;
+    };
+    refresh_time(ctx);
+    due <= ctx.now.monotonic
 }
 
 #[cold]

@@ -60,6 +60,7 @@ pub(crate) use bgsave::{
     start_save, write_snapshot_slice,
 };
 pub(crate) use checkpoint::write_back_slice;
+pub(crate) use child_watch::{is_child_check_due, watch_child};
 pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
 pub(crate) use held_writes::HeldWrites;

@@ -17,7 +17,7 @@ use crate::dispatch::{
     Dispatcher, ReplayError, Source, find_command, replay_change, shown, unit_awaits_snapshot,
 };
 use crate::memory::reason_to_stop_replica;
-use crate::persistence::free_memory;
+use crate::persistence::{free_memory, is_child_check_due, watch_child};
 use crate::replication::quorum::{read_marker, repair};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, error_text};
@@ -81,9 +81,10 @@ impl Follower {
 
     /// Whether the next change of `reader` must wait for room or for cold values.
     fn must_wait(&mut self, ctx: &mut ServerCtx<'_>, reader: &Reader) -> bool {
-        // Check for each change, because a few of them can make a snapshot capture any number of bytes.
-        self.lacks_room =
-            ctx.server.persistence.is_save_full() || reason_to_stop_replica(ctx).is_some();
+        // Check for each change, because a few of them can make a snapshot capture any number of bytes, or a child copy them.
+        self.lacks_room = ctx.server.persistence.is_save_full()
+            || is_child_check_due(ctx)
+            || reason_to_stop_replica(ctx).is_some();
         if self.lacks_room {
             self.ahead = ReadAhead::default();
         }
@@ -126,6 +127,7 @@ impl Follower {
         if !stream.has_news() && !self.has_stopped() || self.ahead.is_waiting(&server.keyspace) {
             return;
         }
+        watch_child(server);
         run_stream(server, Some(self));
         if server.persistence.keeps_aof() && server.replication.repair().is_none() {
             let offset = server.replication.backlog.end();
