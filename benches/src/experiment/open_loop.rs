@@ -3,11 +3,11 @@
 use super::Measurement;
 use super::metrics::{P99, is_generator_bound};
 use crate::measure::{Latencies, Recorder};
+use crate::record::row::MAX_LATENCY;
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 
 pub(super) const REPEATED: Metric = Metric::total("repeated", Unit::Number);
-const MAX_LATENCY: Metric = Metric::highest("max", Unit::Millis);
 const SEND_LAG_P99: Metric = Metric::detail("send lag p99", Unit::Micros);
 const GENERATOR_BUSY: Metric = Metric::detail("generator busy", Unit::Percent);
 

@@ -337,23 +337,7 @@ impl<T> Parameter<T> {
             Values::Integer(min, max) | Values::IntegerOrRange(min, max) => (min, max, true),
             Values::Number(min, max) | Values::Percent(min, max) => (min, max, false),
             Values::CountOrPercent => {
-                let checked = match text.strip_suffix('%').and_then(number) {
-                    Some(100.0..) => {
-                        bail!("{param}={text} leaves nothing to measure: choose less than 100%")
-                    }
-                    Some(percent) => Some(format!("{percent}%")),
-                    None if seconds(text).is_some() => Some(text.to_owned()),
-                    None if text.ends_with('m') && number(text).is_some() => {
-                        let digits = text.trim_end_matches('m');
-                        bail!(
-                            "{param}={text} is ambiguous: write {digits}M for requests, or {text}in for minutes"
-                        )
-                    }
-                    None => number(text).and_then(whole).map(with_unit),
-                };
-                return checked.with_context(|| {
-                    format!("{param}={text} is neither a whole number such as 100k, a percentage such as 20%, nor a time such as 10min")
-                });
+                return count_or_percent(param, text);
             }
             Values::Checked(normalize) => return normalize(text),
             Values::Text | Values::Patterns => return Ok(text.to_owned()),
@@ -409,4 +393,25 @@ impl<T> Parameter<T> {
         let ends = distinct([least, most].map(with_unit));
         Ok(ends.join(RANGE))
     }
+}
+
+/// Checks a count, a percentage or a time, and returns its canonical spelling.
+fn count_or_percent(param: &str, text: &str) -> Result<String> {
+    let checked = match text.strip_suffix('%').and_then(number) {
+        Some(100.0..) => {
+            bail!("{param}={text} leaves nothing to measure: choose less than 100%")
+        }
+        Some(percent) => Some(format!("{percent}%")),
+        None if seconds(text).is_some() => Some(text.to_owned()),
+        None if text.ends_with('m') && number(text).is_some() => {
+            let digits = text.trim_end_matches('m');
+            bail!(
+                "{param}={text} is ambiguous: write {digits}M for requests, or {text}in for minutes"
+            )
+        }
+        None => number(text).and_then(whole).map(with_unit),
+    };
+    checked.with_context(|| {
+                    format!("{param}={text} is neither a whole number such as 100k, a percentage such as 20%, nor a time such as 10min")
+                })
 }
