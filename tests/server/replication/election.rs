@@ -58,7 +58,7 @@ fn start_with_tls(launch: Launch, certificates: &Certificates) -> Result<Members
 /// Kills a member, and takes it out of the group.
 fn kill(members: &mut Members, index: usize) -> Result<Node> {
     let mut member = members.nodes.remove(index);
-    member.kill()?;
+    member.crash()?;
     Ok(member)
 }
 
@@ -242,7 +242,7 @@ fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
     }
     settle(&mut members)?;
 
-    replaced.kill()?;
+    replaced.crash()?;
 
     // The new member is now half of the majority.
     let settled = members.nodes[2].info()?;
@@ -301,7 +301,7 @@ fn a_replaced_primary_ends_its_endless_script(setup: &Setup) -> Result<()> {
 fn a_single_server_becomes_a_shard_with_its_data(setup: &Setup) -> Result<()> {
     let mut single = Node::start(&setup.launch().option("appendonly", "yes"))?;
     single.client()?.expect("SET owner ann", OK)?;
-    single.kill()?;
+    single.crash()?;
 
     let launch = patient(setup.launch());
     single.set_launch(&launch);

@@ -34,7 +34,7 @@ fn start(launch: &Launch, host: &str) -> Result<Members> {
 fn a_stranger_at_a_listed_address_gets_no_password(setup: &Setup) -> Result<()> {
     let mut servers = start(&with_password(setup), "127.0.0.1")?.nodes;
     let vacant = servers[2].port();
-    servers[2].kill()?;
+    servers[2].crash()?;
     let stranger = until("the port is free", || {
         Ok(TcpListener::bind(("127.0.0.1", vacant)).ok())
     })?;
@@ -158,6 +158,6 @@ fn clients_cannot_use_up_the_connections_that_are_reserved_for_members(
         server.client()?;
     }
 
-    primary.kill()?;
+    primary.crash()?;
     await_primary(&mut operators).map(drop)
 }

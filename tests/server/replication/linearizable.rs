@@ -65,7 +65,7 @@ fn ensure_error(server: &Node, request: &str, beginning: &str) -> Result<()> {
 
 /// Kills all servers, and starts them again with their files, each as a primary.
 fn restart_all(mut shard: Shard) -> Result<Vec<Node>> {
-    shard.servers.iter_mut().try_for_each(Node::kill)?;
+    shard.servers.iter_mut().try_for_each(Node::crash)?;
     shard.servers.iter_mut().try_for_each(Node::restart)?;
     Ok(shard.servers)
 }
@@ -384,7 +384,7 @@ fn a_primary_that_has_lost_its_disk_gets_the_data_back(setup: &Setup) -> Result<
     shard.await_sync()?;
     shard.servers[0].client()?.expect("SET owner bob", OK)?;
     let primary = &mut shard.servers[0];
-    primary.kill()?;
+    primary.crash()?;
     std::fs::remove_dir_all(primary.dir())?;
     std::fs::create_dir(primary.dir())?;
     primary.restart()?;

@@ -188,6 +188,15 @@ impl Node {
         })
     }
 
+    /// Like [`Self::kill`], for a server that must have lived until now.
+    ///
+    /// # Errors
+    /// When the server has already ended, or its port stays open.
+    pub fn crash(&mut self) -> Result<()> {
+        self.send_kill()?;
+        self.kill()
+    }
+
     /// Sends SIGKILL and returns at once, for a caller that measures what happens next.
     ///
     /// # Errors

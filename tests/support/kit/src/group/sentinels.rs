@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::{Replicated, running, start_all};
 use crate::client::Client;
 use crate::node::{Node, eventually};
-use crate::process::{CONFIG_FILE, Launch};
+use crate::process::CONFIG_FILE;
 
 /// Sentinels whose quorum is their majority. They find each other and the replicas by themselves.
 #[derive(Debug)]
@@ -21,19 +21,6 @@ pub struct Sentinels {
 }
 
 impl Sentinels {
-    /// Starts three sentinels with the program of the primary. They notice a failure after a second.
-    ///
-    /// # Errors
-    /// As [`Self::of`].
-    pub fn start(servers: &Replicated, name: &str) -> Result<Self> {
-        let launch = Launch::bare(servers.primary.launch().program());
-        let directives = format!(
-            "sentinel down-after-milliseconds {name} 1000\n\
-             sentinel failover-timeout {name} 4000\n"
-        );
-        Self::of(Node::several(&launch, 3)?, servers, name, &directives)
-    }
-
     /// Starts nodes that are down as sentinels, which know the primary of `servers` by `name`. Their launches must have no
     /// options that only servers take. The `directives` end each configuration file.
     ///
