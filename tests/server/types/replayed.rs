@@ -1,4 +1,4 @@
-//! Redis accepts and propagates some malformed commands that Dovetail refuses. In an AOF, they keep the effect that they had.
+//! Redis propagates some commands for which Dovetail gives a client an error. In an AOF, they keep the effect that they had.
 
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::start_in_dir;
@@ -14,7 +14,7 @@ one_poller! {
 }
 
 /// Commands, and then a command with the integer that it returns. A client gets an error for the last of the first ones.
-const CASES: [(&str, &str, i64); 11] = [
+const CASES: [(&str, &str, i64); 12] = [
     (
         "TS.ADD comma 1 21,5",
         "EVAL return(redis.call('TS.GET','comma')[2].ok*1) 0",
@@ -34,6 +34,11 @@ const CASES: [(&str, &str, i64); 11] = [
     ),
     ("BF.RESERVE bloom 0.1 10 UNKNOWN", "EXISTS bloom", 1),
     ("BF.INSERT short CAP 10 I a", "BF.EXISTS short a", 1),
+    (
+        "BF.RESERVE full 0.001 1 NONSCALING; BF.ADD full a; BF.ADD full b",
+        "BF.CARD full",
+        1,
+    ),
     ("CF.RESERVE cuckoo 10 UNKNOWN 1", "EXISTS cuckoo", 1),
     ("CF.INSERT brief I a", "CF.COUNT brief a", 1),
     (
@@ -53,7 +58,12 @@ fn a_command_that_a_client_may_not_send_keeps_its_effect_in_an_aof(setup: &Setup
     let aof: Vec<u8> = lines.flat_map(|line| request(&words(line))).collect();
     let dir = TempDir::new()?;
     std::fs::write(dir.path().join("appendonly.aof"), aof)?;
-    let server = start_in_dir(&setup.launch().option("appendonly", "yes"), dir)?;
+    // None of them may count as failed, or a replica of Redis would need a full resync for it.
+    let launch = setup
+        .launch()
+        .option("appendonly", "yes")
+        .option("propagation-error-behavior", "panic");
+    let server = start_in_dir(&launch, dir)?;
 
     let mut client = server.client()?;
     for (lines, question, answer) in CASES {

@@ -2,7 +2,9 @@
 
 use super::info::{card, debug, info};
 use super::redis::{self, RedisBloom, packed_contains};
-use super::request::{OVER_VALKEY_LIMIT, RESERVE_EVENT, Request, acts_as_valkey, bounds, refusal};
+use super::request::{
+    FULL, OVER_VALKEY_LIMIT, RESERVE_EVENT, Request, acts_as_valkey, bounds, refusal,
+};
 use super::valkey::ValkeyBloom;
 use crate::filters::adding::{Items, Origin};
 use crate::filters::chunks::{self, Loading, Misplaced};
@@ -91,7 +93,14 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: whether the item is new.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_or_create(ctx, &Items::one(args), None)
+    match add_or_create(ctx, &Items::one(args), None) {
+        // Redis also propagates the command if its filter is full. The data are still the same here.
+        Err(error) if error == FULL && ctx.replays_records() => {
+            ctx.reply.boolean(false);
+            Ok(())
+        }
+        outcome => outcome,
+    }
 }
 
 fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -34,10 +34,12 @@ const INSERT_KEYWORDS: [&str; 9] = [
     "validatescaleto",
 ];
 
+pub(super) const FULL: CmdError = CmdError::Conflict("ERR non scaling filter is full");
+
 /// The error for an item or a new filter that was refused.
 pub(super) fn refusal(reason: Refused, format: BloomFormat) -> CmdError {
     match (reason, format) {
-        (Refused::Full, _) => CmdError::Conflict("ERR non scaling filter is full"),
+        (Refused::Full, _) => FULL,
         (Refused::TooLarge, BloomFormat::Redis) => TooLarge.into(),
         (Refused::TooLarge, BloomFormat::Valkey) => OVER_VALKEY_LIMIT,
         (Refused::TooManyTables, _) => TOO_MANY_TABLES,
