@@ -81,6 +81,11 @@ pub const MODULE_DIFFERENCES: &[ModuleDifference] = &[
         remove: without_default_policy,
     },
     ModuleDifference {
+        commands: "VEMB",
+        reason: "Redis prints a few numbers with more digits than identify them",
+        remove: |reply| reprinted(reply, |number| format!("{number:?}")),
+    },
+    ModuleDifference {
         commands: "VINFO",
         reason: "Redis draws the levels of a graph at random, and numbers its sets and their additions",
         remove: |reply| masked(reply, &["max-level", "vset-uid", "hnsw-max-node-uid"]),
@@ -113,7 +118,8 @@ pub fn is_uncompared_event(push: &Value) -> bool {
     EVENTS_WITHOUT_CHANGE.iter().any(is_named)
 }
 
-/// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows, or in the last digits of similarities.
+/// Whether two replies to `args` differ only as [`MODULE_DIFFERENCES`] allows, or in the last digits of similarities
+/// and of tiny variances.
 #[must_use]
 pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     // A script that relays a command has one key, and then the words of that command.
@@ -125,7 +131,10 @@ pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     };
     let name = name.to_ascii_uppercase();
     if name == b"VSIM" {
-        return has_close_scores(subject, oracle);
+        return has_close_numbers(subject, oracle, are_close_scores);
+    }
+    if name.starts_with(b"TS.") && has_close_numbers(subject, oracle, are_close_variances) {
+        return true;
     }
     if LOOKUPS.iter().any(|lookup| lookup.as_bytes() == name) && subject.is_error() {
         return subject.text().starts_with("WRONGTYPE") && finds_nothing(oracle);
@@ -140,29 +149,40 @@ pub fn is_intended(args: &[Vec<u8>], subject: &Value, oracle: &Value) -> bool {
     (name.contains(&b'.') || rows.clone().next().is_some()) && plain(subject) == plain(oracle)
 }
 
-/// Whether two replies of VSIM are equal but for the last digits of their scores, which in Redis depend on the processor.
-fn has_close_scores(ours: &Value, theirs: &Value) -> bool {
+/// In Redis, the last digits of a score of VSIM depend on the processor.
+fn are_close_scores(ours: f64, theirs: f64) -> bool {
+    (ours - theirs).abs() < 1e-6
+}
+
+/// The module loses digits of a variance or a standard deviation that is tiny beside its values, and Dovetail does not.
+/// Generated values are below 100, so that happens only near zero.
+fn are_close_variances(ours: f64, theirs: f64) -> bool {
+    (0.0..0.2).contains(&ours) && (ours - theirs).abs() < 1e-9
+}
+
+/// Whether two replies are equal but for numbers that `are_close`.
+fn has_close_numbers(ours: &Value, theirs: &Value, are_close: fn(f64, f64) -> bool) -> bool {
     match (ours, theirs) {
         (Value::Array(ours), Value::Array(theirs)) => {
             ours.len() == theirs.len()
                 && ours
                     .iter()
                     .zip(theirs)
-                    .all(|(ours, theirs)| has_close_scores(ours, theirs))
+                    .all(|(ours, theirs)| has_close_numbers(ours, theirs, are_close))
         }
         (Value::Map(ours), Value::Map(theirs)) => {
             let mut pairs = ours.iter().zip(theirs);
             ours.len() == theirs.len()
                 && pairs.all(|(ours, theirs)| {
-                    ours.0 == theirs.0 && has_close_scores(&ours.1, &theirs.1)
+                    ours.0 == theirs.0 && has_close_numbers(&ours.1, &theirs.1, are_close)
                 })
         }
-        (Value::Bulk(ours), Value::Bulk(theirs)) | (Value::Double(ours), Value::Double(theirs)) => {
+        (Value::Simple(ours), Value::Simple(theirs))
+        | (Value::Bulk(ours), Value::Bulk(theirs))
+        | (Value::Double(ours), Value::Double(theirs)) => {
             let number = |text| String::from_utf8_lossy(text).parse::<f64>().ok();
             let numbers = number(ours).zip(number(theirs));
-            numbers.map_or(ours == theirs, |(ours, theirs)| {
-                (ours - theirs).abs() < 1e-6
-            })
+            ours == theirs || numbers.is_some_and(|(ours, theirs)| are_close(ours, theirs))
         }
         _ => ours == theirs,
     }

@@ -40,7 +40,8 @@ pub(super) const ROWS: &[Row] = &[
     valid(ModuleKeys, 2, "(DEL|UNLINK) {key.any}"),
     valid(ModuleKeys, 2, "(RENAME|RENAMENX) ({key.json} {key.json}|{key.bloom} {key.bloom}|{key.topk} {key.topk})"),
     valid(ModuleKeys, 1, "RENAMENX {key.series} {key.series}"),
-    valid(ModuleKeys, 1, "COPY {key.json} {key.json} [REPLACE]"),
+    // Any key may hold a sketch, which only Dovetail can copy.
+    valid(ModuleKeys, 1, "JSON.SET {own.original} $ {json.value}; COPY {own.original} {key.json} [REPLACE]"),
     valid(ModuleKeys, 1, "SCAN 0 COUNT 100000 TYPE (ReJSON-RL|MBbloom--|tsdb-type)"),
     valid(ModuleExtras, 4, "COPY {key.any} {key.any} [DB {gooddb}] [REPLACE]"),
     valid(ModuleExtras, 2, "(COPY {key.series} {key.series} REPLACE|RENAME ({key.any} {key.any}|{key.series} {key.series}))"),
