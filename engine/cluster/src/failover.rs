@@ -8,6 +8,7 @@
 
 use crate::bus::Leadership;
 use crate::flags::{MessageFlags, NodeFlags};
+use crate::links::LinkId;
 use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::state::NodeState;
@@ -265,14 +266,19 @@ pub(crate) fn advance_manual(state: &mut NodeState) {
             let line = "The manual failover timed out and was abandoned";
             state.host.log(log_event::CLUSTER_FAILOVER, line);
         }
-        Some((ManualFailover::Waiting(Some(offset)), until))
-            if state.replication.offset >= offset =>
-        {
+        Some((ManualFailover::Waiting(Some(offset)), until)) if has_reached(state, offset) => {
             state.failover.manual = Some((ManualFailover::Ready, until));
             state.failover.election = None;
         }
         _ => {}
     }
+}
+
+/// Whether this replica has all writes of its primary up to `offset`. Until it has synced, its own offset may be one of
+/// another shard.
+fn has_reached(state: &NodeState, offset: u64) -> bool {
+    let has_synced = state.replication.last_contact.is_some();
+    offset == 0 || (has_synced && state.replication.offset >= offset)
 }
 
 /// Begins a manual failover in `stage`, with the whole `cluster-manual-failover-timeout`.
@@ -297,15 +303,9 @@ pub(crate) fn begin_manual_failover(state: &mut NodeState) {
     }
 }
 
-/// Asks the replica with the most data to take over, among those that answer. Returns whether there is one that can.
-pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
-    let me = state.table.me();
-    let is_serving = state.is_ok || state.replication.may_lack_data;
-    if !is_serving || !me.has_slots() {
-        return false;
-    }
-
-    let replicas = state.table.replicas_of(me.id);
+/// The replica with the most data, among those that answer a request to take over, and a link to it.
+pub(crate) fn best_replica(state: &NodeState) -> Option<(NodeKey, LinkId)> {
+    let replicas = state.table.replicas_of(state.table.me().id);
     let replicas = replicas.filter(|(_, node)| !node.has(NodeFlags::NO_FAILOVER));
     // Consider every replica with an open connection in either direction: one that has just come back may still
     // be flagged as failed, and may only have connected to this node.
@@ -316,7 +316,18 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     // Redis and Valkey ignore the request. Only Dovetail reads provisional claims, which tells them apart.
     let answers = |node: &Node| node.links().any(|link| state.links.reads_provisional(link));
     let best = replicas.max_by_key(|(_, node, _)| (!node.is_down(), answers(node), node.offset));
-    let Some((replica, _, link)) = best else {
+    best.map(|(replica, _, link)| (replica, link))
+}
+
+/// Asks the best replica to take over. Returns whether there is one that can.
+pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
+    let me = state.table.me();
+    let is_serving = state.is_ok || state.replication.may_lack_data;
+    if !is_serving || !me.has_slots() {
+        return false;
+    }
+
+    let Some((replica, link)) = best_replica(state) else {
         return false;
     };
 

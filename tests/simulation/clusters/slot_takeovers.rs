@@ -237,3 +237,39 @@ fn a_replica_that_comes_later_knows_which_keys_were_arriving() {
         ensure_clean(cluster, &group)
     });
 }
+
+#[test]
+fn a_replica_that_has_just_left_a_busier_shard_does_not_take_over() {
+    run(1, &|cluster| {
+        let group = SlotServers::new(cluster, 2, 2, &[]);
+        let [busy, leaving, newcomer, replica] = group.nodes[..] else {
+            return Err("not four nodes".to_owned());
+        };
+        let order = |cluster: &mut Cluster, node, words: &[&str]| {
+            assert_eq!(cluster.ask(node, words), Some(Value::ok()), "{words:?}");
+        };
+        order(cluster, busy, &["SET", "b", &"x".repeat(10_000)]);
+        order(cluster, leaving, &["SET", "a", "kept"]);
+        cluster.run_for(SECOND);
+
+        let delay = [
+            "repl-diskless-sync",
+            "yes",
+            "repl-diskless-sync-delay",
+            "60",
+        ];
+        order(cluster, leaving, &[&["CONFIG", "SET"][..], &delay].concat());
+        let id = ask(cluster, leaving, "MYID");
+        order(cluster, newcomer, &["CLUSTER", "REPLICATE", &id]);
+        cluster.run_for(SECOND.times(2));
+
+        let _caller = cluster.post(leaving, &["SHUTDOWN"]);
+        cluster.run_for(SECOND);
+        assert!(own_line(cluster, replica).contains("myself,master"));
+        assert_eq!(
+            cluster.ask(replica, &["GET", "a"]),
+            Some(Value::bulk("kept"))
+        );
+        Ok(())
+    });
+}

@@ -47,7 +47,9 @@ use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
-use dovetail_cluster::{ClusterView, Leadership, NodeId, PublishedText, ReplicationStatus};
+use dovetail_cluster::{
+    ClusterView, Leadership, NodeId, NodeView, PublishedText, ReplicationStatus,
+};
 use dovetail_config::{Apply, Changes, SetError, ShutdownOptions};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine as _;
@@ -67,6 +69,8 @@ pub(crate) struct Node {
     view: Option<Rc<ClusterView>>,
     /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
+    /// Whether this replica has joined another shard, and has not synced with it yet.
+    has_foreign_data: bool,
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
@@ -117,7 +121,12 @@ impl Node {
 
     /// Runs the bus. Returns the reason if it has just failed.
     fn tick_bus(&mut self, server: &mut ServerState) -> Option<String> {
-        let status = replication_status(server, &self.handovers);
+        let mut status = replication_status(server, &self.handovers);
+        // The offset in another shard's stream must not rank this replica above those that have the data.
+        self.has_foreign_data &= self.primary.is_some() && status.last_contact.is_none();
+        if self.has_foreign_data {
+            status.offset = 0;
+        }
         let bus = server.cluster.as_mut()?;
         bus.set_replication(status);
 
@@ -268,8 +277,17 @@ impl Node {
         } else {
             Relation::Unknown
         };
+        self.has_foreign_data |= before.is_some_and(|before| changes_shard(before, view));
         roles::change(server, Target::Replica(address, policy, relation));
     }
+}
+
+/// Whether this node's primary in `view` was outside of this node's shard `before`.
+fn changes_shard(before: &ClusterView, view: &ClusterView) -> bool {
+    let shard_of = |node: &NodeView| node.primary.unwrap_or(node.id);
+    let mut nodes = before.nodes.iter();
+    let primary = nodes.find(|node| Some(node.id) == view.me().primary);
+    primary.is_some_and(|primary| shard_of(primary) != shard_of(before.me()))
 }
 
 /// Whether this node's primary in `view` followed the same primary as this node `before`.

@@ -1,6 +1,7 @@
 //! A shard keeps one primary, its nodes and its slots, although messages come late or not at all.
 
 use super::*;
+use crate::failover::best_replica;
 use std::ops::Range;
 
 /// The shard of the node under test, and its slots.
@@ -154,6 +155,29 @@ fn a_replica_pauses_no_writes_for_the_manual_failover_of_its_former_replica() {
     };
     rig.receive(&behind, &Body::StartManualFailover, MessageFlags::empty());
     assert!(!rig.bus.state.failover.must_pause_writes());
+}
+
+#[test]
+fn a_primary_asks_a_replica_that_answers_to_take_over() {
+    let ping = Body::Heartbeat(Heartbeat::Ping, Gossip::default(), Extensions::new(0, &[]));
+    for (dovetail, redis) in [(3, 4), (4, 3)] {
+        let mut rig = Rig::in_shard(false);
+        for (number, flags) in [
+            (dovetail, MessageFlags::READS_PROVISIONAL),
+            (redis, MessageFlags::empty()),
+        ] {
+            let replica = Peer {
+                number,
+                primary: Some(1),
+                epoch: 1,
+                ..SUCCESSOR
+            };
+            rig.receive(&replica, &ping, flags);
+        }
+
+        let (asked, _) = best_replica(&rig.bus.state).expect("a replica");
+        assert_eq!(Some(asked), rig.bus.state.table.find(id(dovetail)));
+    }
 }
 
 #[test]
