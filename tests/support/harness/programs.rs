@@ -170,7 +170,10 @@ pub fn node_program(name: &str) -> Result<Command> {
 }
 
 fn python_with(packages: PathBuf, own: &[PathBuf]) -> Result<Command> {
-    interpreter_with(Path::new("python3"), &packages, own)
+    // A version manager chooses Python by the folder. The packages were built for that of the checkout, but may run elsewhere.
+    let ask = ["-c", "import sys; print(sys.executable)"];
+    let python = run(Command::new("python3").args(ask), b"")?;
+    interpreter_with(Path::new(python.trim()), &packages, own)
 }
 
 /// For packages that have no build for a current Python, and so are installed with an older one.
