@@ -100,7 +100,10 @@ fn the_printed_command_keeps_the_files_after_a_damaged_one(setup: &Setup) -> Res
 
 fn a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced(setup: &Setup) -> Result<()> {
     let with_hole = |fsync, end: fn(Server) -> Result<TempDir>| -> Result<TempDir> {
-        let launch = logging(setup).option("appendfsync", fsync);
+        // The disk `direct` cannot tell a hole in its last 31 writes from a torn write, and has its own tests.
+        let launch = logging(setup)
+            .option("disk", "system")
+            .option("appendfsync", fsync);
         let dir = end(with_orders(&launch, &"x".repeat(5000))?)?;
         edit(&dir, b"xx", |bytes, _| bytes[1024..1536].fill(0))?;
         Ok(dir)
