@@ -1,13 +1,17 @@
 //! The end of each iteration of the event loop (`beforeSleep` in Redis). Read [`Engine::before_sleep`] first.
 //!
-//! Each step runs in every iteration, and returns at once if it has nothing to do. The function after it says when it is due
-//! next. The event loop sleeps until the earliest of these times, or until there is an event, so **a job without its deadline
-//! stalls on an idle server**. [`Engine::check_deadlines`] finds such a job if it works on the keyspace.
+//! Each step returns at once if it has nothing to do. The function after it says when it is due next. The event loop sleeps
+//! until the earliest of these times, or until there is an event, so **a job without its deadline stalls on an idle server**.
+//! [`Engine::check_deadlines`] finds such a job if it works on the keyspace. An iteration that has only run data commands, and has
+//! nothing to propagate, skips most steps until then (`dormant`).
 //!
 //! A request can leave a script suspended, with the dataset changed only in part. The iteration then ends as `suspended`
 //! says. So only the steps that run requests are followed by that question, and the other steps never see a suspended script.
 
+mod dormant;
 mod suspended;
+
+pub(crate) use dormant::DormantSteps;
 
 use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, next_end_of_wait, retry_due_clients,
@@ -53,13 +57,28 @@ impl Engine {
             return self.serve_during_suspension();
         }
 
-        // These steps change the dataset.
         self.advance_time(out);
-        self.start_deferred_shutdown();
-        self.continue_migrations();
-        self.resume_clients();
-        if self.server.is_unit_suspended() {
-            return self.end_suspended_iteration();
+        self.run_steps();
+    }
+
+    /// The steps of an iteration that does not begin with a suspended script.
+    #[inline]
+    fn run_steps(&mut self) {
+        // These steps change the dataset.
+        if !self.skips_dormant_steps() {
+            self.start_deferred_shutdown();
+            self.continue_migrations();
+            self.resume_clients();
+            if self.server.is_unit_suspended() {
+                return self.end_suspended_iteration();
+            }
+            self.run_cron();
+        }
+        self.run_keyspace_jobs();
+        // Ask again: the keys that a job has removed must be propagated in this iteration.
+        if self.skips_dormant_steps() {
+            free_memory(&mut self.server);
+            return self.close_clients();
         }
         self.run_background_jobs();
         self.apply_changes_of_primary();
@@ -87,13 +106,26 @@ impl Engine {
     }
 
     /// When the first step is due, if there is no event before.
+    #[inline]
     pub(crate) fn next_step_due(&self) -> Micros {
+        let server = &self.server;
+        earliest([
+            self.keyspace_jobs_due(),
+            at_once_if(has_memory_to_free(&server.keyspace)),
+            at_once_if(has_clients_to_close(server)),
+            self.dormant_steps_due(),
+        ])
+    }
+
+    /// When the first of the steps is due that can be dormant.
+    fn other_steps_due(&self) -> Micros {
         let server = &self.server;
         earliest([
             self.links.due(),
             next_deferred_shutdown(&server.shutdown, &server.persistence),
             self.migrate_due(),
             self.clients_due(),
+            server.cron.due(),
             self.background_jobs_due(),
             at_once_if(may_leave_primary(&server.clients)),
             next_aof_flush(&server.persistence),
@@ -102,17 +134,16 @@ impl Engine {
             self.cdc.due(server),
             self.store_driver.due(server),
             self.other_clients_due(),
-            at_once_if(has_clients_to_close(server)),
         ])
     }
 
-    /// Asserts that no job on the keyspace has work left if the event loop is about to sleep. It runs them once more, so call
-    /// it only in a simulation, right after `end_iteration`.
+    /// Asserts that no job on the keyspace and no skipped step has work left if the event loop is about to sleep. It runs them
+    /// once more, so call it only in a simulation, right after `end_iteration`.
     ///
     /// Jobs that poll a disk, a socket or the cold store are left out: a second poll can find new work for them.
     ///
     /// # Panics
-    /// When a job has work but no deadline.
+    /// When a job has work but no deadline, or a dormant step has work.
     pub fn check_deadlines(&mut self) {
         let server = &self.server;
         let may_run_jobs = server.shutdown.is_running()
@@ -123,6 +154,7 @@ impl Engine {
             return;
         }
 
+        let skipped = self.server.dormant_steps;
         self.server.budget.take_last_worker();
         self.run_keyspace_jobs();
         free_memory(&mut self.server);
@@ -132,6 +164,8 @@ impl Engine {
 
         let job = self.server.budget.take_last_worker();
         assert_eq!(job, None, "a job has work, but the event loop would sleep");
+
+        self.check_dormant_steps(skipped);
     }
 
     /// Handles the events of replication links, which have no sockets in the poller, and runs the collected requests.
@@ -243,62 +277,6 @@ impl Engine {
         ])
     }
 
-    /// Runs the periodic work, and advances each job that has work. No job runs a request.
-    #[inline]
-    fn run_background_jobs(&mut self) {
-        self.run_cron();
-        self.run_keyspace_jobs();
-
-        let server = &mut self.server;
-        if let Some(ended) = write_snapshot_slice(server) {
-            self.replicator.on_save_ended(server, &ended);
-        }
-        release_writers(server);
-        free_memory(server);
-
-        self.replicator.replace_dataset(server, &mut self.loader);
-        if let Some(loaded) = self.loader.tick(server) {
-            self.replicator.on_loaded(server, loaded);
-        }
-        self.replicator.pace_snapshot(server, &self.loader);
-        self.loader.run_requested_reload(server);
-
-        run_scheduled_aof_switch(server);
-        continue_backup(server);
-        if server.cluster.is_some() {
-            self.node.delete_keys(server);
-        }
-    }
-
-    /// Gives a time slice to each job that works on the keyspace and has work (`server_state::slice`).
-    #[inline]
-    fn run_keyspace_jobs(&mut self) {
-        let server = &mut self.server;
-        self.expiry.tick(server);
-        evict_in_background(server);
-        work_for_modules(server);
-        self.defrag.tick(server);
-        self.compression.tick(server);
-    }
-
-    #[inline]
-    fn background_jobs_due(&self) -> Micros {
-        let server = &self.server;
-        earliest([
-            server.cron.due(),
-            at_once_if(self.expiry.has_work()),
-            at_once_if(has_eviction_work(server)),
-            next_module_work(server),
-            self.defrag.due(),
-            self.compression.due(),
-            next_snapshot_step(server),
-            at_once_if(has_memory_to_free(&server.keyspace)),
-            self.loader.due(server),
-            at_once_if(server.persistence.is_switch_scheduled()),
-            at_once_if(server.persistence.is_backup_due()),
-        ])
-    }
-
     /// Runs the periodic work of all features, `hz` times a second.
     #[inline]
     fn run_cron(&mut self) {
@@ -336,6 +314,64 @@ impl Engine {
             Counter::CronNanos,
             (server.clock_ns)().saturating_sub(begun),
         );
+    }
+
+    /// Gives a time slice to each job that works on the keyspace and has work (`server_state::slice`).
+    #[inline]
+    fn run_keyspace_jobs(&mut self) {
+        let server = &mut self.server;
+        self.expiry.tick(server);
+        evict_in_background(server);
+        work_for_modules(server);
+        self.defrag.tick(server);
+        self.compression.tick(server);
+    }
+
+    #[inline]
+    fn keyspace_jobs_due(&self) -> Micros {
+        let server = &self.server;
+        earliest([
+            at_once_if(self.expiry.has_work()),
+            at_once_if(has_eviction_work(server)),
+            next_module_work(server),
+            self.defrag.due(),
+            self.compression.due(),
+        ])
+    }
+
+    /// Advances each of the other jobs that has work. No job runs a request.
+    #[inline]
+    fn run_background_jobs(&mut self) {
+        let server = &mut self.server;
+        if let Some(ended) = write_snapshot_slice(server) {
+            self.replicator.on_save_ended(server, &ended);
+        }
+        release_writers(server);
+        free_memory(server);
+
+        self.replicator.replace_dataset(server, &mut self.loader);
+        if let Some(loaded) = self.loader.tick(server) {
+            self.replicator.on_loaded(server, loaded);
+        }
+        self.replicator.pace_snapshot(server, &self.loader);
+        self.loader.run_requested_reload(server);
+
+        run_scheduled_aof_switch(server);
+        continue_backup(server);
+        if server.cluster.is_some() {
+            self.node.delete_keys(server);
+        }
+    }
+
+    #[inline]
+    fn background_jobs_due(&self) -> Micros {
+        let server = &self.server;
+        earliest([
+            next_snapshot_step(server),
+            self.loader.due(server),
+            at_once_if(server.persistence.is_switch_scheduled()),
+            at_once_if(server.persistence.is_backup_due()),
+        ])
     }
 
     /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.

@@ -2,6 +2,7 @@
 //!
 //! [`ServerCtx`] is the [`Ctx`] of data commands with a concrete type in its last field. So it coerces to theirs for free.
 
+use crate::before_sleep::DormantSteps;
 use crate::blocking::Blocked;
 use crate::client::{Awaited, Clients, Session, SessionFlags};
 use crate::cluster::shards;
@@ -66,6 +67,7 @@ pub struct Subsystems<'a> {
     pub(crate) blocked: &'a mut Blocked,
     pub(crate) shutdown: &'a mut Shutdown,
     pub(crate) cron: &'a mut Cron,
+    pub(crate) dormant_steps: &'a mut DormantSteps,
     pub(crate) migrate: &'a mut RequestedMigration,
     /// The connections that the engine has opened to other servers.
     pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
@@ -116,6 +118,7 @@ pub(crate) fn call_handler(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>) -
     match run {
         Run::Data(handler) => handler(ctx, args),
         Run::Server(handler) => {
+            ctx.server.dormant_steps.wake();
             let handler = handler.downcast_ref::<ServerHandler>();
             handler.expect("the table was made from server specs")(ctx, args)
         }
@@ -163,6 +166,7 @@ pub(crate) fn nested<'b>(
             blocked: server.blocked,
             shutdown: server.shutdown,
             cron: server.cron,
+            dormant_steps: server.dormant_steps,
             migrate: server.migrate,
             outbound: server.outbound,
             out: server.out,

@@ -40,6 +40,7 @@ impl Engine {
     pub(crate) fn handle_event(&mut self, event: Event<'_>) {
         let server = &mut self.server;
         if is_for_bus(server, &event) {
+            server.dormant_steps.wake();
             if let Some(bus) = &mut server.cluster {
                 bus.on_event(server.now, event, &mut server.out);
             }
@@ -56,12 +57,13 @@ impl Engine {
 
         if let Event::Received { conn, bytes } = event {
             match self.requests.on_received(server, conn, bytes) {
-                Origin::Client => {}
+                Origin::Client => return,
                 Origin::SlotPeer => self.node.on_slot_peer_received(server, conn, bytes),
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
             }
-            return;
+            return self.server.dormant_steps.wake();
         }
+        server.dormant_steps.wake();
 
         // Collected requests arrived before this event, so they run first.
         self.requests.run_cross_client_batch(server);

@@ -390,6 +390,7 @@ impl Machine for Engine {
     }
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
+        self.server.dormant_steps.wake();
         match &mut self.server.cluster {
             Some(bus) if ClusterBus::has_issued(ticket) => bus.on_connect_started(ticket, result),
             _ => self.server.outbound.on_connect_started(ticket, result),
@@ -416,6 +417,7 @@ impl Machine for Engine {
         } else {
             send_all_replies(server, send)
         }
+        self.make_steps_dormant();
     }
 
     /// Ends the statistics of an iteration, and tells the poller how long it may sleep: until the next

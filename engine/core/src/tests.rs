@@ -15,6 +15,7 @@ mod cross_client_batch;
 mod defrag;
 mod delayed_replies;
 mod directives;
+mod dormant_steps;
 mod element_expire_times;
 mod evict;
 mod evict_by_database;

@@ -22,6 +22,7 @@ impl Dispatcher<'_> {
         command: CommandId,
         args: &Args<'_>,
     ) -> Flow {
+        self.ctx.server.dormant_steps.wake();
         let effects = std::mem::take(self.ctx.server.effects);
         debug_assert!(!effects.run_script, "the script of this command never runs");
         if effects.run_transaction {

@@ -123,6 +123,7 @@ impl Dispatcher<'_> {
         args: &Args<'_>,
     ) -> Flow {
         let ctx = &mut self.ctx;
+        ctx.server.dormant_steps.wake();
         if flags.intersects(SessionFlags::TRACKING) {
             begin_tracked_request(ctx, Some(command));
         }

@@ -7,6 +7,7 @@ mod slice;
 
 pub(crate) use slice::{Budget, Pace, Share, TimeSlice, cron_period};
 
+use crate::before_sleep::DormantSteps;
 use crate::blocking::Blocked;
 use crate::client::{Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, set_write_pause};
 use crate::cluster::{FanoutQueue, SlotMigrations};
@@ -62,6 +63,7 @@ pub(crate) struct ServerState {
     pub(crate) now: Now,
     pub(crate) clock_ns: MonotonicClock,
     pub(crate) budget: Budget,
+    pub(crate) dormant_steps: DormantSteps,
 
     // The state of the features, and what they share.
     pub(crate) keyspace: Keyspace,
@@ -161,6 +163,7 @@ impl ServerState {
             now: keyspace.now(),
             clock_ns: options.clock_ns,
             budget: Budget::default(),
+            dormant_steps: DormantSteps::default(),
             keyspace,
             clients: Clients::new(rng.bits(), host.block_sizes()),
             pubsub: Pubsub::new(rng.bits()),
@@ -206,6 +209,7 @@ impl ServerState {
     /// The context of `conn`, for work outside of its commands. Replies are dropped.
     #[inline(never)]
     pub(crate) fn ctx_of(&mut self, conn: ConnId) -> ServerCtx<'_> {
+        self.dormant_steps.wake();
         // No command is timed, so the clock need not be read.
         self.borrow_as_dispatcher(conn, None, 0).ctx
     }
@@ -213,6 +217,7 @@ impl ServerState {
     /// A dispatcher for the server itself, without a client.
     #[inline(never)]
     pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
+        self.dormant_steps.wake();
         self.borrow_as_dispatcher(INTERNAL, None, (self.clock_ns)())
     }
 
@@ -300,6 +305,7 @@ impl ServerState {
                     blocked: &mut self.blocked,
                     shutdown: &mut self.shutdown,
                     cron: &mut self.cron,
+                    dormant_steps: &mut self.dormant_steps,
                     migrate: &mut self.migrate,
                     outbound: &mut self.outbound,
                     out: &mut self.out,

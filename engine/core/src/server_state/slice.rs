@@ -27,7 +27,7 @@
 //! 1. Add a row to `jobs!` in `stats/jobs.rs`. `INFO debug` then shows its time, and the compiler asks for its [`Share`].
 //! 2. Write `tick` and `due` as above, and keep their state in a field of `Engine`. A slice reads the clock, so begin it only
 //!    if there is work. The work between two calls of `goes_on` should take some microseconds.
-//! 3. In `before_sleep.rs`, call `tick` in `Engine::run_keyspace_jobs`, and list `due` in `Engine::background_jobs_due`.
+//! 3. In `before_sleep.rs`, call `tick` in `Engine::run_keyspace_jobs`, and list `due` in `Engine::keyspace_jobs_due`.
 //!    Without the latter, the event loop sleeps although the job has work, and `Engine::check_deadlines` fails the tests.
 //! 4. If a command starts the job, keep the state in `ServerState` instead, and lend it to handlers in `Subsystems` (`ctx.rs`). If
 //!    a client waits for it, also list it in `Engine::is_busy`, or the embedded engine returns without the reply.

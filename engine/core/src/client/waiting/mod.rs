@@ -313,6 +313,12 @@ impl Clients {
         !self.waiters.ready.is_empty()
     }
 
+    /// Whether any client is parked, or was woken and has not run yet.
+    #[inline]
+    pub(crate) fn has_parked_or_ready(&self) -> bool {
+        !self.waiters.parked.is_empty() || self.has_ready()
+    }
+
     /// Whether a client waits only for its next turn.
     #[cfg(test)]
     pub(crate) fn needs_turn(&self, id: ConnId) -> bool {

@@ -105,6 +105,7 @@ fn set_stall(server: &mut ServerState, stall: Option<Stall>) {
     if let Some(leading) = server.replication.role.leading_mut() {
         leading.stall = stall;
     }
+    server.dormant_steps.wake();
     server.update_restriction();
 }
 
