@@ -33,7 +33,7 @@ pub struct Directive {
 /// The field of a directive in a [`Config`]: a [`Setting`] of any type. Each `other` and `default` must be the same
 /// field of another configuration.
 pub(super) trait Field: Any {
-    /// Replaces the value by the result of [`Setting::parse`].
+    /// See [`Setting::update`].
     fn assign(&mut self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<(), ConfigError>;
     /// See [`Setting::render`].
     fn shown(&self, kind: &Kind) -> Vec<u8>;
@@ -46,8 +46,7 @@ pub(super) trait Field: Any {
 
 impl<T: Setting + Any> Field for T {
     fn assign(&mut self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<(), ConfigError> {
-        *self = self.parse(kind, argv, source)?;
-        Ok(())
+        self.update(kind, argv, source)
     }
 
     fn shown(&self, kind: &Kind) -> Vec<u8> {

@@ -8,6 +8,7 @@ use super::suggest::suggestion_for;
 use super::{Config, Declarations, find, invisible, text};
 use crate::error::BusPortError;
 use dovetail_base::glob;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The maximum number of levels of included files.
@@ -292,9 +293,12 @@ impl Config {
         text: &[u8],
         source: &mut dyn ConfigSource,
     ) -> Vec<LoadError> {
+        let Declarations(users) = &self.security.users;
+        let users = users.iter().map(|argv| argv[0].as_bytes().into()).collect();
         let mut loader = Loader {
             config: self,
             source,
+            users,
             already_set: Vec::new(),
             included: Vec::new(),
             missing: Vec::new(),
@@ -393,6 +397,8 @@ fn own_spelling<'v>(row: &Directive, values: &'v [&'v [u8]]) -> &'v [&'v [u8]] {
 struct Loader<'a> {
     config: &'a mut Config,
     source: &'a mut dyn ConfigSource,
+    /// The names of the users that earlier lines have declared.
+    users: BTreeSet<Box<[u8]>>,
     /// Directives that an earlier line has set.
     already_set: Vec<&'static str>,
     /// The directives that an included file has set. CONFIG REWRITE needs to know them.
@@ -450,7 +456,9 @@ impl Loader<'_> {
         row.set(self.config, own_spelling(row, &values), origin)
             .map_err(refuse)?;
 
-        self.already_set.push(row.name);
+        if origin == Source::FirstLine {
+            self.already_set.push(row.name);
+        }
         self.config.set_derived(row.name, false);
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
             self.included.push(row);
@@ -466,6 +474,10 @@ impl Loader<'_> {
             }
             ("include", [path]) => {
                 self.include(path);
+                Ok(())
+            }
+            ("user", [name, ..]) => {
+                self.users.insert((*name).into());
                 Ok(())
             }
             ("loadmodule", [path, argv @ ..]) => self.apply_module_arguments(path, argv),
@@ -491,17 +503,15 @@ impl Loader<'_> {
 
     /// Checks a line such as `user` or `rename-command` against earlier lines and existing commands.
     fn check_declaration(&self, row: &Directive, values: &[&[u8]]) -> Result<(), ConfigError> {
-        let security = &self.config.security;
-        let Declarations(users) = &security.users;
         match (row.name, values) {
             ("include", [_]) => Ok(()),
             ("include", _) => Err(ConfigError::BadDirective),
-            ("user", [name, ..]) if users.iter().any(|user| user[0].as_bytes() == *name) => Err(
-                ConfigError::DuplicateUser(String::from_utf8_lossy(name).into_owned()),
-            ),
+            ("user", [name, ..]) if self.users.contains(*name) => Err(ConfigError::DuplicateUser(
+                String::from_utf8_lossy(name).into_owned(),
+            )),
             ("user", [_, ..]) => self.source.check_user(values).map_err(ConfigError::Other),
             ("rename-command", [from, to]) => {
-                let renames = &security.rename_command;
+                let renames = &self.config.security.rename_command;
                 let taken = |name| renames.is_taken(name, self.source.has_command(name));
                 if !taken(from) {
                     Err(ConfigError::NoSuchCommand)

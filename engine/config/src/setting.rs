@@ -178,6 +178,15 @@ pub trait Setting: Clone + PartialEq {
     /// When `argv` do not have the syntax of `kind`; the error text is the one of Redis.
     fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError>;
 
+    /// Replaces the value by the result of [`Self::parse`]. A value that grows with each line does this in place.
+    ///
+    /// # Errors
+    /// As [`Self::parse`]; the value is unchanged then.
+    fn update(&mut self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<(), ConfigError> {
+        *self = self.parse(kind, argv, source)?;
+        Ok(())
+    }
+
     /// The value as CONFIG GET shows it.
     fn render(&self, kind: &Kind) -> Vec<u8>;
 

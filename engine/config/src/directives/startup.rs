@@ -10,16 +10,22 @@ use crate::setting::{Kind, Line, Setting, Source, Text};
 pub struct Declarations(pub Vec<Vec<Text>>);
 
 impl Setting for Declarations {
-    fn parse(&self, kind: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+    fn parse(&self, kind: &Kind, argv: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
+        let mut lines = self.clone();
+        lines.update(kind, argv, source)?;
+        Ok(lines)
+    }
+
+    fn update(&mut self, kind: &Kind, argv: &[&[u8]], _: Source) -> Result<(), ConfigError> {
         if argv.is_empty() {
             return Err(ConfigError::BadDirective);
         }
         if let Kind::Checked { check, .. } = kind {
             check(argv[0])?;
         }
-        let mut lines = self.0.clone();
-        lines.push(argv.iter().map(|arg| Text::from(*arg)).collect());
-        Ok(Self(lines))
+        let line = argv.iter().map(|arg| Text::from(*arg)).collect();
+        self.0.push(line);
+        Ok(())
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {

@@ -69,6 +69,18 @@ fn reason(text: &str) -> String {
 }
 
 #[test]
+fn a_user_line_does_not_copy_the_earlier_ones() {
+    let mut config = load("user first on").unwrap();
+    let first_line = config.security.users.0[0].as_ptr();
+    let source = &mut TestSource::default();
+
+    config.load(b"user second on", source).unwrap();
+    assert_eq!(config.security.users.0[0].as_ptr(), first_line);
+    assert!(config.load(b"user first off", source).is_err());
+    assert_eq!(config.security.users.0.len(), 2);
+}
+
+#[test]
 fn lines_may_have_quotes_comments_and_upper_case_names() {
     let text = "# top\n\n  # x\nTIMEOUT 5\n\t\"hz\" '11'\t\r\nlogfile ''\nport \"1\\x32\"\n";
     let config = load(text).unwrap();
