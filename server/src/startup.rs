@@ -398,11 +398,12 @@ fn admits_other_machines(config: &Config) -> bool {
         && !config.network.bind.0.iter().all(is_loopback)
 }
 
-/// Names the settings that tune the internals of Redis, and so have no effect here.
+/// Names the settings that are accepted, but have no effect here.
 pub(crate) fn log_ignored_settings(config: &Config, log: &Log) {
-    let ignored = config.ignored_directives();
-    let mut idle: Vec<_> = ignored.iter().map(|row| row.name).collect();
-    idle.extend(config.skipped_modules());
+    let mut idle: Vec<&str> = config.ignored_directives();
+    for module in config.skipped_modules() {
+        idle.push(module);
+    }
     if !idle.is_empty() {
         let names = idle.join(", ");
         let line =

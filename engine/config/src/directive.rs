@@ -121,7 +121,7 @@ pub enum Visibility {
 pub enum Effect {
     /// The server implements the directive.
     Live,
-    /// The server accepts the value, but it has no effect. The text says why ignoring it is safe. Use this only for
+    /// The server accepts the value, but it has no effect. The text says why, or what happens instead. Use this only for
     /// what tunes the internals of Redis, never for a value that asks for behaviour on which clients or operators rely.
     Ignored(&'static str),
     /// The server does not have the feature and accepts only the default value. Ignoring another value would
@@ -139,6 +139,14 @@ impl Directive {
                 self.name,
                 "user" | "masteruser" | "sentinel" | "rename-command"
             )
+    }
+
+    /// Whether the row stands for several directives of other servers, all of which are ignored. Its names are no aliases then.
+    pub(super) const fn is_ignored_group(&self) -> bool {
+        matches!(
+            (self.effect, self.visibility),
+            (Effect::Ignored(_), Visibility::FileOnly)
+        )
     }
 
     /// The name of the directive and its aliases.

@@ -63,7 +63,7 @@ The **set** column tells you when you can change a directive:
 The **effect** column tells you whether this version implements it:
 
 - *yes*: the directive works as described.
-- *ignored*: the server accepts the value, but it has no effect. The description explains why that is safe.
+- *ignored*: the server accepts the value, but it has no effect. Read the description if you rely on it.
 - *refused*: the feature is not implemented. Any non-default value prevents startup and is rejected
   by `CONFIG SET`.
 ";
@@ -152,7 +152,7 @@ pub fn render_help(row: &Directive, default: &Config) -> String {
     out + &format!("  Set: {when}\n")
 }
 
-/// A line for each directive that this version accepts without effect, with the reason why that is safe.
+/// A line for each directive that this version accepts without effect, with the reason.
 #[must_use]
 pub fn render_ignored() -> String {
     let line = |row: &Directive| match row.effect {

@@ -39,7 +39,7 @@ mod suggest;
 pub mod text;
 mod tiering;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use backend::{BackendName, Selector};
 pub use choice::{
@@ -152,6 +152,8 @@ pub struct Config {
     included: BTreeMap<&'static str, Secret>,
     /// The values that environment variables have given to directives. CONFIG REWRITE does not write them.
     from_environment: BTreeMap<&'static str, Secret>,
+    /// The names in the lines that have set a directive of an ignored group, such as `search-workers` for `search-*`.
+    ignored_in_groups: BTreeSet<String>,
     /// The names that the directives which select a backend take.
     backends: backend::Registered,
     /// The facilities that the program around the engine lacks.
@@ -192,14 +194,18 @@ impl Config {
         }
     }
 
-    /// The directives that are set to a non-default value although this version ignores them.
+    /// The names of the directives that are set to a non-default value although this version ignores them.
     #[must_use]
-    pub fn ignored_directives(&self) -> Vec<&'static Directive> {
+    pub fn ignored_directives(&self) -> Vec<&str> {
         let default = Self::default();
-        let is_idle = |row: &&Directive| {
+        let is_idle = |row: &Directive| {
             matches!(row.effect, Effect::Ignored(_)) && !row.has_same_value(self, &default)
         };
-        all().filter(is_idle).collect()
+        all()
+            .filter(|row| is_idle(row) && !row.is_ignored_group())
+            .map(|row| row.name)
+            .chain(self.ignored_in_groups.iter().map(String::as_str))
+            .collect()
     }
 }
 

@@ -460,6 +460,10 @@ impl Loader<'_> {
             self.already_set.push(row.name);
         }
         self.config.set_derived(row.name, false);
+        if row.is_ignored_group() {
+            let name = name.to_ascii_lowercase().escape_ascii().to_string();
+            self.config.ignored_in_groups.insert(name);
+        }
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
             self.included.push(row);
         }

@@ -304,7 +304,7 @@ fn usual_modules_are_skipped_and_others_refused_with_advice(setup: &Setup) -> Re
         .expect("FT.CONFIG GET MAXSEARCHRESULTS", results)?;
     let output = started.output();
     ensure!(
-        output.contains("no effect in this version: search-*, redisearch.so\n"),
+        output.contains("no effect in this version: search-workers, redisearch.so\n"),
         "{output}"
     );
     let module = ["--loadmodule", "/usr/lib/valkey/libvalkey_ldap.so"];

@@ -2,7 +2,7 @@
 //!
 //! Prints for each group which commands are missing, then those of later versions that are left out on purpose,
 //! those that are not in the list, and those that no test of a family names. The directives that are accepted without effect follow, each
-//! with the reason why that is safe. This is a report, not a check: missing commands are not an error.
+//! with the reason. This is a report, not a check: missing commands are not an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

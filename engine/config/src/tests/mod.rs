@@ -297,12 +297,16 @@ fn settings_without_effect_are_reported() {
     assert!(config.ignored_directives().is_empty());
     set(&mut config, "crash-memcheck-enabled", "no").unwrap();
     set(&mut config, "timeout", "5").unwrap();
-    let names: Vec<_> = config
-        .ignored_directives()
-        .iter()
-        .map(|row| row.name)
-        .collect();
-    assert_eq!(names, ["crash-memcheck-enabled"]);
+    assert_eq!(config.ignored_directives(), ["crash-memcheck-enabled"]);
+}
+
+#[test]
+fn ignored_directives_of_a_group_are_reported_by_their_own_names() {
+    let text = "maxmemory-scripts 1mb\nJSON.max-path-limit 9\nforkless-x 1\nforkless-x 2";
+    assert_eq!(
+        files::load(text).unwrap().ignored_directives(),
+        ["forkless-x", "json.max-path-limit", "maxmemory-scripts"]
+    );
 }
 
 #[test]
