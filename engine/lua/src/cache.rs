@@ -9,6 +9,7 @@ use super::shebang::{self, Declared};
 use super::{BusyScript, Callee, ScriptRun};
 use bytes::Bytes;
 use dovetail_base::map::{self, Map};
+use std::collections::BTreeSet;
 
 /// The name of a script: the SHA1 of its source in lower-case hex digits.
 pub type Sha = [u8; 40];
@@ -46,7 +47,8 @@ pub struct Scripts {
     free: Vec<ScriptId>,
     by_sha: Map<Sha, ScriptId>,
     by_source: Map<Bytes, ScriptId>,
-    evaluated: usize,
+    /// The scripts that may be evicted. There are few, however many scripts are loaded.
+    evaluated: BTreeSet<ScriptId>,
     /// The length of all sources.
     source_bytes: usize,
     /// The length of the sources of those scripts that may be evicted.
@@ -83,7 +85,7 @@ impl Scripts {
             free: Vec::new(),
             by_sha: map::map(seed),
             by_source: map::map(seed),
-            evaluated: 0,
+            evaluated: BTreeSet::new(),
             source_bytes: 0,
             evaluated_bytes: 0,
             uses: 0,
@@ -238,7 +240,7 @@ impl Scripts {
         }
 
         let room = bytes_max.saturating_sub(source.len());
-        while self.evaluated >= EVALUATED_MAX || self.evaluated_bytes > room {
+        while self.evaluated.len() >= EVALUATED_MAX || self.evaluated_bytes > room {
             if !self.evict_oldest() {
                 break;
             }
@@ -263,7 +265,7 @@ impl Scripts {
                 && script.origin == Origin::Evaluated
             {
                 script.origin = Origin::Loaded;
-                self.evaluated -= 1;
+                self.evaluated.remove(&id);
                 self.evaluated_bytes -= source.len();
             }
             return Ok(id);
@@ -301,7 +303,7 @@ impl Scripts {
 
         self.source_bytes += source.len();
         if origin == Origin::Evaluated {
-            self.evaluated += 1;
+            self.evaluated.insert(id);
             self.evaluated_bytes += source.len();
         }
 
@@ -345,11 +347,8 @@ impl Scripts {
 
     /// Evicts the least recently used script of EVAL. Returns false if there is none.
     fn evict_oldest(&mut self) -> bool {
-        let evaluated = self.scripts.iter().enumerate().filter_map(|(id, script)| {
-            let script = script.as_ref()?;
-            (script.origin == Origin::Evaluated).then_some((script.used, id))
-        });
-        let Some((_, id)) = evaluated.min() else {
+        let used = |id: &&ScriptId| self.script(**id).map(|script| script.used);
+        let Some(&id) = self.evaluated.iter().min_by_key(used) else {
             return false;
         };
 
@@ -357,7 +356,7 @@ impl Scripts {
             self.free.push(id);
             self.by_sha.remove(&script.sha);
             self.by_source.remove(&script.source);
-            self.evaluated -= 1;
+            self.evaluated.remove(&id);
             self.source_bytes -= script.source.len();
             self.evaluated_bytes -= script.source.len();
             self.evicted += 1;
@@ -429,20 +428,22 @@ impl Scripts {
         }
     }
 
-    /// Asserts that both indexes and the count agree with the cached scripts.
+    /// Asserts that the indexes agree with the cached scripts.
     ///
     /// # Panics
     /// When they differ.
     pub fn check(&self) {
         self.functions.check();
-        let mut evaluated = 0;
+        let mut evaluated = BTreeSet::new();
         for (id, script) in self.scripts.iter().enumerate() {
             let Some(script) = script else { continue };
             let name = String::from_utf8_lossy(&script.sha);
             assert_eq!(self.by_sha.get(&script.sha), Some(&id), "script {name}");
             let found = self.by_source.get(&script.source);
             assert_eq!(found, Some(&id), "the source of script {name}");
-            evaluated += usize::from(script.origin == Origin::Evaluated);
+            if script.origin == Origin::Evaluated {
+                evaluated.insert(id);
+            }
         }
 
         let mut scripts = self.scripts.iter().flatten();
@@ -465,8 +466,8 @@ impl Scripts {
             (cached, cached),
             "an index has scripts that are not cached"
         );
-        assert_eq!(self.evaluated, evaluated, "the number of scripts of EVAL");
-        assert!(evaluated <= EVALUATED_MAX, "EVAL fills the cache");
+        assert_eq!(self.evaluated, evaluated, "the scripts of EVAL");
+        assert!(evaluated.len() <= EVALUATED_MAX, "EVAL fills the cache");
     }
 
     /// Removes all scripts and their VM. The functions stay.
