@@ -15,7 +15,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     }
 
     /// The bytes by which memory use exceeds `maxmemory`, not counting temporary buffers. 0 without a limit. Cheap:
-    /// it reads a few counters, and a few more for each database when memory is near the limit.
+    /// it reads a few counters.
     #[must_use]
     pub fn excess_memory(&mut self) -> u64 {
         self.excess_memory_after(0)

@@ -51,19 +51,20 @@ pub(crate) struct Expiry {
     has_more_due: bool,
     /// Whether the last slice has ended early. If no key is due, it has left outdated items in an index.
     was_cut_short: bool,
-    /// The result of the last look at all databases.
-    forecast: Option<Forecast>,
     /// The database that is checked first next time.
     from: usize,
     /// The database whose times to live are sampled first in the next cycle.
     next_sampled: usize,
 }
 
-/// Nothing expires before `from_ms`, as long as the keyspace keeps its `change_count`.
+/// The databases that a slice of active expiry visits.
 #[derive(Clone, Copy, Debug)]
-struct Forecast {
-    from_ms: u64,
-    change_count: u64,
+enum Visited {
+    /// Those in which something may have expired.
+    Due,
+    /// Also those whose indexes may only have outdated items to drop.
+    WithExpireTimes,
+    All,
 }
 
 impl Expiry {
@@ -81,18 +82,18 @@ impl Expiry {
             return;
         }
         self.checked_ms = now_ms;
-        self.has_more_due = false;
+        let had_more_due = std::mem::take(&mut self.has_more_due);
 
         if is_active_expiry_on(server) && server.config.memory.expiry_cycle == ExpiryCycle::Ordered
         {
-            if self.was_cut_short || self.may_be_due(&server.keyspace) {
-                self.run_expiry(server);
+            if self.was_cut_short && !had_more_due {
+                self.run_expiry(server, Visited::WithExpireTimes);
+            } else if server.keyspace.may_be_due() {
+                self.run_expiry(server, Visited::Due);
             }
             return;
         }
 
-        // Loading adds keys without counting changes.
-        self.forecast = None;
         if server.keyspace.active_expire
             && server.replication.is_replica()
             && !server.is_loading()
@@ -101,18 +102,6 @@ impl Expiry {
             server.keyspace.expire_own_keys();
             tell_modules(server);
         }
-    }
-
-    /// Whether anything may have expired. Looks at the databases only if they have changed.
-    fn may_be_due(&mut self, keyspace: &Keyspace) -> bool {
-        let change_count = keyspace.change_count();
-        self.forecast
-            .take_if(|old| old.change_count != change_count);
-        let forecast = self.forecast.get_or_insert_with(|| Forecast {
-            from_ms: keyspace.expire_times_from(),
-            change_count,
-        });
-        keyspace.is_due(forecast.from_ms)
     }
 
     /// Removes some expired keys `hz` times a second, with either value of `expiry-cycle`.
@@ -131,10 +120,10 @@ impl Expiry {
             return;
         }
         // With `ordered` this also removes index entries of deleted keys, even if no key is due.
-        if (server.cron.visits_databases() && !self.has_more_due)
-            || server.config.memory.expiry_cycle == ExpiryCycle::Sampled
-        {
-            self.run_expiry(server);
+        if server.cron.visits_databases() && !self.has_more_due {
+            self.run_expiry(server, Visited::All);
+        } else if server.config.memory.expiry_cycle == ExpiryCycle::Sampled {
+            self.run_expiry(server, Visited::WithExpireTimes);
         }
     }
 
@@ -155,25 +144,25 @@ impl Expiry {
     }
 
     /// Runs a slice of the configured cycle and measures its time for the statistics and the latency monitor.
-    fn run_expiry(&mut self, server: &mut ServerState) {
+    fn run_expiry(&mut self, server: &mut ServerState, visited: Visited) {
         debug_assert!(
             !server.clients.is_paused(),
             "a key expires that a paused client must still find"
         );
 
-        self.forecast = None;
         self.was_cut_short = false;
 
         let mut share = Share::of(Job::Expiry);
         share.quiet_nanos *= u64::from(effort(server));
 
         let mut slice = TimeSlice::with_share(server, Job::Expiry, share);
+        let dbs = self.in_turn(server, visited);
         server.keyspace.begin_removing_expired();
         match server.config.memory.expiry_cycle {
             // The ordered cycle stops when its slice is used up. The sampled one sets its own
             // deadline.
-            ExpiryCycle::Ordered => self.expire_ordered(server, &mut slice),
-            ExpiryCycle::Sampled => self.expire_sampled(server, slice.begun()),
+            ExpiryCycle::Ordered => self.expire_ordered(server, &dbs, &mut slice),
+            ExpiryCycle::Sampled => self.expire_sampled(server, &dbs, slice.begun()),
         }
 
         server.keyspace.end_removing_expired();
@@ -183,18 +172,23 @@ impl Expiry {
             .note_latency("expire-cycle", taken / 1000, server.now);
     }
 
-    /// All databases, beginning with the one that is next in turn.
-    fn in_turn(&self, server: &ServerState) -> impl Iterator<Item = DbIndex> + use<> {
-        let count = server.keyspace.count();
-        let first = self.from % count.max(1);
-        databases(server).cycle().skip(first).take(count)
+    /// The databases to visit, beginning with the one that is next in turn.
+    fn in_turn(&self, server: &ServerState, visited: Visited) -> Vec<DbIndex> {
+        let mut dbs: Vec<DbIndex> = match visited {
+            Visited::Due => server.keyspace.due_databases(DbIndex(0)).collect(),
+            Visited::WithExpireTimes => server.keyspace.databases_with_expire_times().collect(),
+            Visited::All => databases(server).collect(),
+        };
+        let passed = dbs.partition_point(|db| db.index() < self.from);
+        dbs.rotate_left(passed);
+        dbs
     }
 
     /// Removes expired keys and elements in the order of their expire times, database by database, until
     /// none is left or the slice is used up.
-    fn expire_ordered(&mut self, server: &mut ServerState, slice: &mut TimeSlice) {
-        let is_urgent = is_any_due(server);
-        'slice: for index in self.in_turn(server) {
+    fn expire_ordered(&mut self, server: &mut ServerState, dbs: &[DbIndex], slice: &mut TimeSlice) {
+        let is_urgent = server.keyspace.may_be_due();
+        'slice: for &index in dbs {
             loop {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS;
                 server.keyspace.expire_due(index, &mut steps);
@@ -210,7 +204,7 @@ impl Expiry {
                     // Begin with the next database next time, so that this one does not starve the others.
                     self.from = index.index() + 1;
                     self.was_cut_short = true;
-                    self.has_more_due = is_any_due(server);
+                    self.has_more_due = server.keyspace.may_be_due();
                     break 'slice;
                 }
             }
@@ -224,7 +218,7 @@ impl Expiry {
     /// The cycle of Redis: samples keys with a TTL and removes the expired ones. It stays with a database
     /// while a large share of the sample has expired and time is left.
     /// `begun` is the time at which the cycle began, in nanoseconds of the monotonic clock.
-    fn expire_sampled(&mut self, server: &mut ServerState, begun: u64) {
+    fn expire_sampled(&mut self, server: &mut ServerState, dbs: &[DbIndex], begun: u64) {
         // Each point of `active-expire-effort` above 1 adds to the share of the cron period.
         let effort = u64::from(effort(server)) - 1;
         let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
@@ -232,12 +226,12 @@ impl Expiry {
         let budget_ns = period_ns * percent / 100;
 
         // Expired elements get at most half of the time; the rest is for expired keys.
-        self.expire_elements_in_order(server, begun + budget_ns / 2);
+        self.expire_elements_in_order(server, dbs, begun + budget_ns / 2);
         let deadline_ns = begun + budget_ns;
         let mut total_sampled = 0;
         let mut total_expired = 0;
 
-        for index in self.in_turn(server) {
+        for &index in dbs {
             loop {
                 let (sampled, expired) = draw_keys(server, index);
                 total_sampled += sampled;
@@ -260,8 +254,8 @@ impl Expiry {
 
     /// Removes expired elements of values until none is left, or the monotonic clock reaches `ends`. Elements expire in
     /// the order of their expire times even if keys are sampled.
-    fn expire_elements_in_order(&mut self, server: &mut ServerState, ends: u64) {
-        for index in self.in_turn(server) {
+    fn expire_elements_in_order(&mut self, server: &mut ServerState, dbs: &[DbIndex], ends: u64) {
+        for &index in dbs {
             loop {
                 let mut steps = STEPS_PER_KEY * LONG_BATCH_KEYS;
                 server.keyspace.expire_elements(index, &mut steps);
@@ -303,13 +297,8 @@ impl ExpiredKeys {
             self.db = DbIndex(0);
         }
 
-        while self.db.index() < keyspace.count() {
-            if keyspace.may_be_due(self.db) {
-                return Some(self.db);
-            }
-            self.db.0 += 1;
-        }
-        None
+        self.db = keyspace.due_databases(self.db).next()?;
+        Some(self.db)
     }
 
     /// Removes one expired key or element, or gets closer to it in the index. Returns false if there is none.
@@ -426,18 +415,13 @@ fn may_expire_actively(keyspace: &Keyspace, persistence: &PersistenceState) -> b
     keyspace.active_expire && !persistence.is_loading() && !keyspace.keeps_expired
 }
 
-fn databases(server: &ServerState) -> impl Iterator<Item = DbIndex> + Clone + use<> {
+fn databases(server: &ServerState) -> impl Iterator<Item = DbIndex> + use<> {
     let count = u32::try_from(server.keyspace.count()).unwrap_or(u32::MAX);
     (0..count).map(DbIndex)
 }
 
 fn effort(server: &ServerState) -> u32 {
     server.config.memory.active_expire_effort.clamp(1, 10)
-}
-
-fn is_any_due(server: &ServerState) -> bool {
-    let mut databases = databases(server);
-    databases.any(|index| server.keyspace.may_be_due(index))
 }
 
 /// Checks some random keys of a database. Returns how many it has checked, and how many had expired.

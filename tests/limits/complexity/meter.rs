@@ -77,7 +77,12 @@ impl Meter {
                 "--slowlog-log-slower-than",
                 "-1",
             ])
-            .args(&scene.options);
+            .args(
+                scene
+                    .options
+                    .iter()
+                    .map(|option| option.replace("{n}", &size.to_string())),
+            );
         let mut server = Server::spawn(command, TempDir::new()?, port)?;
         server.wait_ready()?;
 

@@ -394,7 +394,7 @@ fn replication_status(server: &ServerState, handovers: &Handovers) -> Replicatio
         },
         last_contact,
         is_loading,
-        has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
+        has_keys: !is_loading && server.keyspace.filled().next().is_some(),
         may_lack_data: replication.may_lack_data(),
         is_linearizable: replication.is_linearizable(),
         is_provisional: handovers.is_provisional(replication),

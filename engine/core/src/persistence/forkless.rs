@@ -336,7 +336,7 @@ impl Slices {
         }
 
         keyspace.release_captured();
-        self.capture_memory = keyspace.iter().map(|db| db.store().capture_memory()).sum();
+        self.capture_memory = keyspace.capture_memory();
         let buffered_bytes = self.buffered_bytes();
         self.peak_bytes = self.peak_bytes.max(buffered_bytes);
         // The exemption ends as the buffers drain.

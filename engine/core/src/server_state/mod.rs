@@ -420,8 +420,7 @@ impl ServerState {
 
     /// Whether a hash slot has keys here.
     pub(crate) fn has_keys_in(&self, slot: u16) -> bool {
-        let mut dbs = self.keyspace.iter().filter(|db| !db.is_empty());
-        dbs.any(|db| db.count_in_slot(slot) > 0)
+        self.keyspace.filled().any(|db| db.count_in_slot(slot) > 0)
     }
 }
 

@@ -142,18 +142,28 @@ impl Keyspace {
 
     #[cold]
     fn count_awaited(&self) {
-        let stores = self.flushed.iter().chain(self.dbs.iter().map(Db::store));
+        let stores = self.flushed.iter().chain(self.capturing_stores());
         let awaited = stores.map(Store::awaited_records).sum();
         if self.common.awaited_values.replace(awaited) > awaited {
             self.common.input_locks.release_keys();
         }
     }
 
-    /// All stores: those of flushed databases, and those of the live ones.
+    /// About the bytes with which the running capture keeps track of the records of the live databases.
+    #[must_use]
+    pub fn capture_memory(&self) -> usize {
+        self.capturing_stores().map(Store::capture_memory).sum()
+    }
+
+    /// The stores of the live databases that the running capture has not finished.
+    fn capturing_stores(&self) -> impl Iterator<Item = &Store<Value>> {
+        self.dbs.select(0, |it| it.is_capturing).map(Db::store)
+    }
+
+    /// The stores that the running capture may still need: those of flushed databases, and then those of live ones.
     fn stores(&mut self) -> impl Iterator<Item = &mut Store<Value>> {
-        self.flushed
-            .stores()
-            .chain(self.dbs.iter_mut().map(Db::store_mut))
+        let live = self.dbs.select_mut(0..self.count(), |it| it.is_capturing);
+        self.flushed.stores().chain(live.map(Db::store_mut))
     }
 }
 

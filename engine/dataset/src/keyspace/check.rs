@@ -48,6 +48,7 @@ impl Keyspace {
     /// When an invariant is broken.
     pub fn check(&self, watched: &[(ConnId, &Watched)], waiters: &BTreeSet<Waiter<'_>>) {
         self.common.changes.check();
+        self.dbs.check();
         self.dbs.iter().for_each(Db::check_state);
         self.eviction.check(&self.dbs);
         if let Some(noted) = &*self.common.own_expire_times.borrow() {

@@ -109,6 +109,8 @@ pub struct Db {
     pub(super) touch: Touch,
     labels: LabelIndex,
     pub(super) idempotent_streams: IdempotentStreams,
+    /// Set if the database may have changed since `Databases` has summarized it.
+    pub(super) is_stale: Cell<bool>,
 }
 
 impl Db {
@@ -132,6 +134,7 @@ impl Db {
             touch: Touch::Clock,
             labels: LabelIndex::default(),
             idempotent_streams: IdempotentStreams::default(),
+            is_stale: Cell::default(),
         }
     }
 

@@ -7,6 +7,7 @@
 use super::access::refreshed_clock;
 use super::capacity::{MemoryUse, count_among};
 use super::common::Common;
+use super::databases::Databases;
 use super::evictor::NEW_KEYS_AT_ONCE;
 use super::policy_config::{Choice, PerDatabase, configured_policies, running_policy};
 use super::{Db, Entry};
@@ -295,16 +296,15 @@ impl Eviction {
         self.retired.extend(large);
     }
 
-    /// Tells the eviction policies of `dbs` about keys that they do not know yet. Returns true while keys from
+    /// Tells the eviction policies of `datasets` about keys that they do not know yet. Returns true while keys from
     /// before the last change of policy remain to be registered.
     #[inline]
-    pub(super) fn register_keys<'a>(
-        &mut self,
-        dbs: impl Iterator<Item = &'a mut Db>,
-        mut steps: u32,
-    ) -> bool {
+    pub(super) fn register_keys(&mut self, datasets: [&mut Databases; 2], mut steps: u32) -> bool {
         if self.has_unregistered_keys || self.has_entering_policy {
             self.has_unregistered_keys = false;
+            let dbs = datasets
+                .into_iter()
+                .flat_map(|dbs| dbs.select_mut(0..dbs.len(), |it| it.has_keys_to_register));
             for db in dbs {
                 let waiting = db.store().new_keys();
                 let most = NEW_KEYS_AT_ONCE.max(waiting / NEW_KEYS_SHARE);
@@ -321,7 +321,7 @@ impl Eviction {
 
     /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps of work, and updates
     /// their capacities.
-    pub(super) fn tidy(&mut self, dbs: &mut [Db], mut steps: u32) {
+    pub(super) fn tidy(&mut self, dbs: &mut Databases, mut steps: u32) {
         if !self.is_running() {
             return;
         }
@@ -362,7 +362,7 @@ impl Eviction {
     /// Evicts the best candidate of all databases, and calls `on_evicted` with its database and its name.
     pub(super) fn evict(
         &mut self,
-        dbs: &mut [Db],
+        dbs: &mut Databases,
         steps: &mut u32,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
@@ -383,11 +383,11 @@ impl Eviction {
     /// value is not known, so the group of databases with the most evictable keys loses one.
     pub(super) fn evict_idle(
         &mut self,
-        dbs: &mut [Db],
+        dbs: &mut Databases,
         steps: &mut u32,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
-        let groups = largest_first(dbs.iter().filter_map(|db| {
+        let groups = largest_first(dbs.filled().filter_map(|db| {
             let choice = (*self.configured.get(db.index))?;
             let keys = count_among(db.store(), among(choice.scope));
             (keys > 0).then_some((choice, keys))
@@ -410,11 +410,16 @@ impl Eviction {
 
     /// The key that `choice` values least among some random ones of its databases, hot or cold; under `volatile-ttl`,
     /// the next to expire. Returns the database and the hash of the key.
-    fn find_idle(&self, choice: Choice, dbs: &mut [Db], steps: &mut u32) -> Option<(DbIndex, u64)> {
+    fn find_idle(
+        &self,
+        choice: Choice,
+        dbs: &mut Databases,
+        steps: &mut u32,
+    ) -> Option<(DbIndex, u64)> {
         let ranking = Ranking::of(choice.entry);
         let mut best = None;
         let mut lottery = Lottery::default();
-        for db in dbs {
+        for db in dbs.select_mut(0..dbs.len(), |summary| summary.has_keys) {
             let has_keys = count_among(db.store(), among(choice.scope)) > 0;
             if !has_keys || *self.configured.get(db.index) != Some(choice) {
                 continue;
@@ -462,16 +467,17 @@ impl Eviction {
     /// `OutOfSteps` if a search ended early and may succeed later, and `Nothing` otherwise.
     pub(super) fn choose(
         &mut self,
-        dbs: &mut [Db],
+        dbs: &mut Databases,
         steps: &mut u32,
     ) -> Result<(DbIndex, Victim), Evicted> {
         if !self.is_mixed {
             return self.choose_in_group(dbs, |_| true, steps);
         }
 
-        let filled = dbs.iter().filter(|db| !db.is_empty());
-        let sizes = filled.filter_map(|db| Some((db.policy()?.choice(), db.policy_bytes())));
-        let spills = dbs.iter().filter_map(Db::policy).any(|it| it.spills);
+        let sizes = dbs
+            .filled()
+            .filter_map(|db| Some((db.policy()?.choice(), db.policy_bytes())));
+        let spills = self.running.values().flatten().any(|it| it.spills);
         let mut none = Evicted::Nothing;
         for (choice, _) in largest_first(sizes) {
             match self.choose_in_group(dbs, |policy| policy.choice() == choice, steps) {
@@ -488,7 +494,7 @@ impl Eviction {
     /// The candidate with the highest rank among the databases whose policy `is_member` selects.
     fn choose_in_group(
         &mut self,
-        dbs: &mut [Db],
+        dbs: &mut Databases,
         is_member: impl Fn(&Policy) -> bool,
         steps: &mut u32,
     ) -> Result<(DbIndex, Victim), Evicted> {
@@ -496,23 +502,26 @@ impl Eviction {
         let mut tied = Lottery::default();
         let mut is_out_of_steps = false;
         let mut first = None;
-        for index in databases_from(self.next_evict_db, dbs.len()) {
-            let db = &mut dbs[index];
-            if db.is_empty() || !db.policy().is_some_and(&is_member) {
-                continue;
-            }
-            first.get_or_insert(index);
-            match db.candidate(steps) {
-                Pick::Victim(victim) if best.is_none_or(|(_, best)| victim.rank >= best.rank) => {
-                    if best.is_some_and(|(_, best)| victim.rank > best.rank) {
-                        tied = Lottery::default();
+        for range in [self.next_evict_db..dbs.len(), 0..self.next_evict_db] {
+            let members = dbs
+                .select_mut(range, |summary| summary.has_keys)
+                .filter(|db| db.policy().is_some_and(&is_member));
+            for db in members {
+                first.get_or_insert(db.index.index());
+                match db.candidate(steps) {
+                    Pick::Victim(victim)
+                        if best.is_none_or(|(_, best)| victim.rank >= best.rank) =>
+                    {
+                        if best.is_some_and(|(_, best)| victim.rank > best.rank) {
+                            tied = Lottery::default();
+                        }
+                        if tied.enter(db, db.policy().map_or(Among::All, Policy::among)) {
+                            best = Some((db.index, victim));
+                        }
                     }
-                    if tied.enter(db, db.policy().map_or(Among::All, Policy::among)) {
-                        best = Some((db.index, victim));
-                    }
+                    Pick::OutOfSteps => is_out_of_steps = true,
+                    _ => {}
                 }
-                Pick::OutOfSteps => is_out_of_steps = true,
-                _ => {}
             }
         }
         // Rotate the database that is tried first, because it gets most of the steps.

@@ -459,6 +459,14 @@ impl Db {
         evictor.is_some_and(|evictor| evictor.has_unregistered_keys)
     }
 
+    /// Whether [`Self::register_keys`] has anything to do.
+    pub(super) fn has_keys_to_register(&self) -> bool {
+        match &self.evictor {
+            Some(evictor) => evictor.has_unregistered_keys || self.store.has_queued_keys(),
+            None => self.store.has_marks_to_update(),
+        }
+    }
+
     /// The policy that runs in this database.
     pub(super) fn policy(&self) -> Option<&Policy> {
         self.evictor.as_ref().map(|evictor| &evictor.opened_as)

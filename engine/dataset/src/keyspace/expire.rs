@@ -2,7 +2,7 @@
 //! random samples.
 
 use super::own_expire_times::OwnExpireTimes;
-use super::{Db, Entry, Keyspace};
+use super::{Entry, Keyspace};
 use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::EventClasses;
@@ -133,7 +133,7 @@ impl Keyspace {
 
     fn forget_stale_notes(&self) {
         if let Some(noted) = &mut *self.common.own_expire_times.borrow_mut() {
-            let keys = self.dbs.iter().map(Db::with_ttl).sum();
+            let keys = self.dbs.total().keys_with_ttl;
             noted.forget_stale(keys, |index, key, at| self.has_ttl(index, key, at));
         }
     }
@@ -141,25 +141,28 @@ impl Keyspace {
     /// A lower bound of all expire times of keys, fields and members; `u64::MAX` if there are none.
     #[must_use]
     pub fn expire_times_from(&self) -> u64 {
-        let mut earliest = u64::MAX;
-        for store in self.dbs.iter().map(Db::store) {
-            let of_keys = store.expire_times_from().unwrap_or(u64::MAX);
-            let of_elements = store.inner_expire_times_from().unwrap_or(u64::MAX);
-            earliest = earliest.min(of_keys).min(of_elements);
-        }
-        earliest
+        self.dbs.total().expire_times_from
     }
 
-    /// Whether active expiry may have work in database `index`: an expired key, field or member. May return true
-    /// when there is none, but never false when there is one.
+    /// Whether active expiry may have work: an expired key, field or member. May return true when there is none, but
+    /// never false when there is one.
     #[must_use]
-    #[inline]
-    pub fn may_be_due(&self, index: DbIndex) -> bool {
-        let db = &self.dbs[index.index()];
-        let keys = db.store().expire_times_from();
-        let elements = db.store().inner_expire_times_from();
-        let mut earliest = keys.into_iter().chain(elements);
-        earliest.any(|earliest| earliest <= self.due_ms)
+    pub fn may_be_due(&self) -> bool {
+        self.is_due(self.expire_times_from())
+    }
+
+    /// The databases from `first` on in which something [may be due](Self::may_be_due). The others are not visited.
+    pub fn due_databases(&self, first: DbIndex) -> impl Iterator<Item = DbIndex> {
+        self.dbs
+            .select(first.index(), |it| self.is_due(it.expire_times_from))
+            .map(|db| db.index)
+    }
+
+    /// The databases whose indexes by expire time are not empty. The others are not visited.
+    pub fn databases_with_expire_times(&self) -> impl Iterator<Item = DbIndex> {
+        self.dbs
+            .select(0, |summary| summary.expire_times_from < u64::MAX)
+            .map(|db| db.index)
     }
 
     /// Statistics about the expired keys in all databases that have not been removed yet.
@@ -167,7 +170,7 @@ impl Keyspace {
     pub fn overdue(&self) -> Overdue {
         let mut overdue = Overdue::default();
         let now_ms = self.now.unix_ms();
-        for db in &self.dbs {
+        for db in self.filled() {
             let keys = db.store().due_len(self.due_ms).min(db.with_ttl());
             if keys > 0 {
                 overdue.keys += keys;

@@ -6,7 +6,7 @@
 //! removal before the command runs.
 
 use super::cold::{TieredKeyspace, paged_value};
-use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
+use super::{Change, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::value::expiring::{
     self, earliest, hidden_len, is_expiring_tag, is_hollow, latest_due, note_stored,
 };
@@ -70,12 +70,8 @@ impl Keyspace {
     /// Recomputes the flag that [`Self::has_expired_elements`] returns.
     pub(super) fn update_expired_elements(&self) {
         let now_ms = self.common.now_ms.get();
-        let is_due = |db: &Db| {
-            let from = db.store().inner_expire_times_from();
-            from.is_some_and(|from| from <= now_ms)
-        };
         let is_postponed = (1..self.expiry_postponed_until).contains(&now_ms);
-        let has_expired = is_postponed || self.dbs.iter().any(is_due);
+        let has_expired = is_postponed || self.dbs.total().element_expire_times_from <= now_ms;
         self.common.has_expired_elements.set(has_expired);
     }
 
@@ -112,7 +108,6 @@ impl Keyspace {
         }
         let removed = self.stats.expired_elements - before;
         self.stats.elements_expired_actively += removed;
-        // Recomputing the flag checks all databases, so do it only if an element was removed.
         if removed > 0 {
             self.update_expired_elements();
         }

@@ -61,7 +61,7 @@ impl Keyspace {
     /// The numbers of cold, copied and movable values in all databases.
     pub fn cold_counts(&self) -> ColdCounts {
         let mut sum = ColdCounts::default();
-        for counts in self.dbs.iter().map(|db| db.store().cold_counts()) {
+        for counts in self.filled().map(|db| db.store().cold_counts()) {
             sum.cold += counts.cold;
             sum.cold_bytes += counts.cold_bytes;
             sum.copied += counts.copied;
@@ -87,7 +87,8 @@ impl Keyspace {
     #[must_use]
     pub fn protects_keys(&self) -> bool {
         let is_protected = |db: &Db| self.maxmemory_policy(db.index).is_none();
-        self.iter().all(is_protected) || self.iter().any(|db| !db.is_empty() && is_protected(db))
+        self.eviction.configured.values().any(Option::is_none)
+            && (self.filled().any(is_protected) || self.iter().all(is_protected))
     }
 
     /// Estimates the bytes that evicting all evictable keys would free.
@@ -102,7 +103,7 @@ impl Keyspace {
             let per_key = db.store().total_memory().checked_div(db.len())? as u64;
             Some(per_key * count_among(db.store(), among(choice.scope)))
         };
-        self.iter().filter_map(bytes).sum()
+        self.filled().filter_map(bytes).sum()
     }
 
     /// Whether `noeviction` leaves no key to evict.
@@ -115,8 +116,8 @@ impl Keyspace {
     #[must_use]
     pub fn protects_most_keys(&self) -> bool {
         let is_protected = |db: &&Db| self.maxmemory_policy(db.index).is_none();
-        let protected: usize = self.iter().filter(is_protected).map(Db::len).sum();
-        let all: usize = self.iter().map(Db::len).sum();
+        let protected: usize = self.filled().filter(is_protected).map(Db::len).sum();
+        let all: usize = self.filled().map(Db::len).sum();
         self.protects_keys() && protected * 10 >= all * 9
     }
 
@@ -145,16 +146,15 @@ impl Keyspace {
     #[inline]
     pub fn register_keys(&mut self, steps: u32) -> bool {
         self.eviction
-            .register_keys(self.dbs.iter_mut().chain(&mut self.async_load), steps)
+            .register_keys([&mut self.dbs, &mut self.async_load], steps)
     }
 
     /// Tells the eviction policy about the queued new keys of a database, if there are many. Runs before each
     /// command that may add keys, so that an event loop iteration with many commands does not leave a long queue.
     #[inline]
     pub fn register_new_keys(&mut self, index: DbIndex) {
-        let db = &mut self.dbs[index.index()];
-        if db.store().new_keys() > NEW_KEYS_AT_ONCE {
-            db.register_keys(&mut 0, NEW_KEYS_AT_ONCE);
+        if self.peek_db(index).store().new_keys() > NEW_KEYS_AT_ONCE {
+            self.db(index).register_keys(&mut 0, NEW_KEYS_AT_ONCE);
         }
     }
 
@@ -228,11 +228,9 @@ impl Keyspace {
     }
 
     /// Bytes that the databases hold but do not use, such as the space of removed records.
-    /// Cost: a few memory reads for each database.
     #[must_use]
     pub fn idle_memory(&self) -> u64 {
-        let idle: usize = self.dbs.iter().map(|db| db.store().idle_memory()).sum();
-        idle as u64
+        self.dbs.total().idle_memory as u64
     }
 
     /// Bytes of flushed databases that are kept only because a running snapshot needs them. A large value is

@@ -20,6 +20,7 @@ pub mod cold;
 mod common;
 pub mod compression;
 mod contents;
+mod databases;
 mod db;
 mod discarded;
 pub mod evict;
@@ -54,6 +55,7 @@ use cold::Tier;
 use common::Common;
 pub use common::SlowestRemovals;
 pub use contents::Contents;
+use databases::Databases;
 pub use db::{Db, Edited, Entry, ExpireTime, Stored};
 pub use discarded::FREED_ON_LOOP_PIECES_MAX;
 pub use evict::Evicted;
@@ -117,9 +119,9 @@ fn has_slot(bits: &SlotBits, slot: u16) -> bool {
 
 /// All databases.
 pub struct Keyspace {
-    dbs: Vec<Db>,
+    dbs: Databases,
     /// The dataset that is being loaded while the old one is served; see [`Self::begin_async_load`].
-    async_load: Vec<Db>,
+    async_load: Databases,
     common: Rc<Common>,
     now: Now,
     /// The time by which keys become idle, if a test controls it.
@@ -203,7 +205,7 @@ impl Keyspace {
 
         Self {
             dbs,
-            async_load: Vec::new(),
+            async_load: Databases::default(),
             eviction: Eviction::new(seed.rotate_left(32), Rc::clone(&common)),
             common,
             now: Now::default(),
@@ -258,6 +260,11 @@ impl Keyspace {
     /// All databases, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Db> {
         self.dbs.iter()
+    }
+
+    /// The databases that have keys, in order. The others are not visited.
+    pub fn filled(&self) -> impl Iterator<Item = &Db> {
+        self.dbs.filled()
     }
 
     /// Calls `visit` with every record of one database, expired ones included, until `visit` fails. The order is not
@@ -544,6 +551,9 @@ impl Keyspace {
 
     /// Sets whether clients cache keys (client-side caching). If they do, every change of a key is noted.
     pub fn note_all_changes(&mut self, is_on: bool) {
+        if self.dbs[0].observers.is_cached == is_on {
+            return;
+        }
         for db in &mut self.dbs {
             db.observers.is_cached = is_on;
             db.observers.note_clients();
@@ -608,10 +618,10 @@ impl Keyspace {
         }
         let low = a.index().min(b.index());
         let high = a.index().max(b.index());
-        let (left, right) = self.dbs.split_at_mut(high);
-        left[low].swap_contents(&mut right[0]);
-        self.eviction.apply(&mut left[low]);
-        self.eviction.apply(&mut right[0]);
+        let [left, right] = self.dbs.pair_mut([low, high]);
+        left.swap_contents(right);
+        self.eviction.apply(left);
+        self.eviction.apply(right);
         self.common.compression.note_swap();
         self.flushed.note_swap(a, b);
         self.common.count_changes(1);

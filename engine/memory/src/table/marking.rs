@@ -343,4 +343,17 @@ impl<T> Table<T> {
     pub fn new_keys(&self) -> usize {
         self.marking.new_keys.len()
     }
+
+    /// Whether the queue of new entries or that of departures has any.
+    #[inline]
+    pub fn has_queued_keys(&self) -> bool {
+        let departures = self.marking.departures.as_ref();
+        self.new_keys() > 0 || departures.is_some_and(|queue| !queue.is_empty())
+    }
+
+    /// Whether [`Store::update_marks`](crate::Store::update_marks) has yet to finish.
+    #[inline]
+    pub const fn has_marks_to_update(&self) -> bool {
+        self.marking.done < PREFIX_END
+    }
 }

@@ -6,6 +6,7 @@
 
 use super::pages::PageSpill;
 use super::{REMOVALS_PER_ITERATION, Tier};
+use crate::keyspace::databases::Databases;
 use crate::keyspace::{Db, Keyspace};
 use crate::value::{Value, object_in_memory};
 use dovetail_base::Micros;
@@ -161,7 +162,7 @@ struct PagePass {
 }
 
 impl PagePass {
-    fn step(&mut self, tier: &Tier, dbs: &mut [Db]) -> ColdResult<Erased> {
+    fn step(&mut self, tier: &Tier, dbs: &mut Databases) -> ColdResult<Erased> {
         let Some(db) = dbs.get_mut(self.db) else {
             return Ok(Erased::Done);
         };

@@ -96,11 +96,6 @@ pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
     }
 }
 
-/// The number of values in `dbs` that are worth spilling.
-fn movable_values(dbs: &[Db]) -> usize {
-    dbs.iter().map(|db| db.store.cold_counts().movable).sum()
-}
-
 /// Estimates the steps in which the policy of `db` sees each of its values once.
 fn steps_per_pass(db: &Db) -> usize {
     let store = db.store();
@@ -196,11 +191,12 @@ impl TieredKeyspace<'_> {
         let keyspace = &mut *self.keyspace;
         let tier = &*self.tier;
         // `async_load` is a dataset that is being loaded beside the served one.
-        let dbs = if movable_values(&keyspace.async_load) > movable_values(&keyspace.dbs) {
-            &mut keyspace.async_load
-        } else {
-            &mut keyspace.dbs
-        };
+        let dbs =
+            if keyspace.async_load.total().movable_values > keyspace.dbs.total().movable_values {
+                &mut keyspace.async_load
+            } else {
+                &mut keyspace.dbs
+            };
 
         let budget = if tier.has_given_up.get() {
             STEPS_AFTER_GIVING_UP.min(*steps)
@@ -239,7 +235,7 @@ impl TieredKeyspace<'_> {
             tier.note_successful_search();
             return spilled;
         }
-        tier.note_failed_search(used, dbs.iter().map(steps_per_pass).sum());
+        tier.note_failed_search(used, dbs.filled().map(steps_per_pass).sum());
         if tier.has_given_up.get() {
             Spilled::Nothing
         } else {
@@ -256,9 +252,11 @@ impl TieredKeyspace<'_> {
         let keyspace = &mut *self.keyspace;
         let tier = &*self.tier;
         let all = [&mut keyspace.async_load, &mut keyspace.dbs].into_iter();
-        all.flat_map(|dbs| (0..).map(DbIndex).zip(dbs))
-            .filter(|(_, db)| db.store().cold_counts().movable > 0)
-            .map(|(index, db)| spill_unchecked_in(tier, db, steps, &|hash| is_used(index, hash)))
+        all.flat_map(|dbs| dbs.select_mut(0..dbs.len(), |it| it.movable_values > 0))
+            .map(|db| {
+                let index = db.index;
+                spill_unchecked_in(tier, db, steps, &|hash| is_used(index, hash))
+            })
             .find(|spilled| *spilled != Spilled::Nothing)
             .unwrap_or(Spilled::Nothing)
     }

@@ -8,6 +8,7 @@
 use super::pages::{PageSpill, page_out};
 use super::spill::{PAGES_PER_ATTEMPT, may_spill, write};
 use super::{Spilled, Tier, TieredKeyspace, paged_value};
+use crate::keyspace::databases::Databases;
 use crate::keyspace::{Db, Entry};
 use crate::value::Value;
 use dovetail_memory::{Among, Body, Locator, Store};
@@ -80,7 +81,7 @@ impl WriteBack {
     }
 
     /// Writes the dirty elements that are left in the paged collections that the pass has met.
-    fn finish_collections(&mut self, tier: &Tier, dbs: &mut [Db]) {
+    fn finish_collections(&mut self, tier: &Tier, dbs: &mut Databases) {
         for (index, locator) in self.collections.drain(..) {
             let db = &mut dbs[index];
             if dirty_at(tier, db, locator).and_then(paged_value).is_some() {
