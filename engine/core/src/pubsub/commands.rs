@@ -1,6 +1,6 @@
 //! The pub/sub commands: SUBSCRIBE, PUBLISH and the others, for channels, patterns and shard channels.
 
-use super::deliver::{Publication, deliver_forwarded, deliver_matched};
+use super::deliver::{Element, Message, Publication, deliver_forwarded, deliver_within};
 use super::subscriber;
 use super::subscriptions::Topic;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
@@ -193,22 +193,24 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         return refuse("NOPERM With quorum-members, only the election publishes on this channel");
     }
 
-    let publication = || Publication {
-        topic,
-        channel: args.keep(1),
-        message: args.keep(2),
-    };
     let mut receivers = 0;
     if !ctx.replays_records() {
-        // Matching the channel against the patterns may exceed the work budget of the request.
+        let element = |index| Element::new(args.get(index), || args.keep(index));
+        let message = Message {
+            topic,
+            channel: element(1),
+            payload: element(2),
+            about: None,
+        };
         let budget = ctx.budget(args);
-        let patterns = ctx.server.pubsub.matching(topic, args.get(1), &budget)?;
-        receivers = ctx.server.pubsub.receivers(topic, args.get(1), &patterns);
-        if receivers > 0 {
-            deliver_matched(ctx, &publication(), &patterns, None);
-        }
+        receivers = deliver_within(ctx, &message, &budget)?;
     } else if ctx.server.pubsub.clients() > 0 {
-        deliver_forwarded(ctx, &publication());
+        let publication = Publication {
+            topic,
+            channel: args.keep(1),
+            message: args.keep(2),
+        };
+        deliver_forwarded(ctx, &publication);
     }
 
     if let Some(bus) = ctx.server.cluster.as_deref_mut() {

@@ -5,6 +5,7 @@
 //! Cost: subscribing and unsubscribing are logarithmic. A message is matched only against the patterns whose literal prefix
 //! begins its channel.
 
+use super::deliver::Buffers;
 use crate::prefix_table::PrefixTable;
 use bytes::Bytes;
 use dovetail_base::ConnId;
@@ -27,6 +28,9 @@ pub enum Topic {
     Shard,
 }
 
+/// The patterns that match a channel, each after its sequence number.
+pub(super) type Matches = Vec<(u64, Bytes)>;
+
 /// All subscriptions.
 #[derive(Debug)]
 pub(crate) struct Pubsub {
@@ -38,6 +42,8 @@ pub(crate) struct Pubsub {
     next_sequence: u64,
     /// Number of connections with at least one subscription.
     pub(super) clients: usize,
+    /// `None` before the first message, and during a delivery.
+    pub(super) buffers: Option<Box<Buffers>>,
 }
 
 impl Pubsub {
@@ -49,6 +55,7 @@ impl Pubsub {
             patterns: PrefixTable::new(seed),
             next_sequence: 0,
             clients: 0,
+            buffers: None,
         }
     }
 
@@ -79,7 +86,14 @@ impl Pubsub {
     /// The subscribers of the channel or pattern `name`.
     #[must_use]
     pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> Vec<ConnId> {
-        self.table(topic).to_vec(name)
+        let mut subscribers = Vec::new();
+        self.copy_subscribers(topic, name, &mut subscribers);
+        subscribers
+    }
+
+    /// Replaces the contents of `to` by the subscribers of the channel or pattern `name`.
+    pub(super) fn copy_subscribers(&self, topic: Topic, name: &[u8], to: &mut Vec<ConnId>) {
+        self.table(topic).copy_members(name, to);
     }
 
     /// Number of subscribers of the channel or pattern `name`.
@@ -88,41 +102,38 @@ impl Pubsub {
         self.table(topic).member_count(name)
     }
 
-    /// The patterns that match `channel`, in the order of their first use. None matches a shard channel.
+    /// Adds the patterns that match `channel` to the empty list `found`, in the order of their first use. None matches a shard channel.
     ///
     /// # Errors
     /// When matching takes too many steps.
-    pub(super) fn matching(
+    pub(super) fn find_matching(
         &self,
         topic: Topic,
         channel: &[u8],
         budget: &Budget,
-    ) -> Result<Vec<Bytes>, OverBudget> {
+        found: &mut Matches,
+    ) -> Result<(), OverBudget> {
         if topic != Topic::Channel || self.patterns.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
 
-        let mut found = Vec::new();
         for (pattern, sequence) in self.patterns.members_along(channel) {
             // Each pattern may pass a channel name of a usual length once.
             budget.add_input((pattern.len() + channel.len().min(USUAL_CHANNEL_BYTES)) as u64);
             if glob::matches_within(pattern, channel, CaseFold::Sensitive, budget)? {
-                found.push((sequence, pattern));
+                found.push((sequence, pattern.clone()));
             }
         }
 
-        found.sort_unstable();
-        Ok(found
-            .into_iter()
-            .map(|(_, pattern)| pattern.clone())
-            .collect())
+        found.sort_unstable_by_key(|(sequence, _)| *sequence);
+        Ok(())
     }
 
     /// Number of receivers of a message to `channel`, which matches `patterns`.
-    pub(super) fn receivers(&self, topic: Topic, channel: &[u8], patterns: &[Bytes]) -> usize {
+    pub(super) fn receivers(&self, topic: Topic, channel: &[u8], patterns: &Matches) -> usize {
         let of_patterns = patterns
             .iter()
-            .map(|pattern| self.subscriber_count(Topic::Pattern, pattern));
+            .map(|(_, pattern)| self.subscriber_count(Topic::Pattern, pattern));
         self.subscriber_count(topic, channel) + of_patterns.sum::<usize>()
     }
 
@@ -195,6 +206,18 @@ mod tests {
         }
     }
 
+    fn matching(pubsub: &Pubsub, channel: &[u8]) -> Matches {
+        let (mut found, budget) = (Matches::new(), Budget::new(Limits::NONE));
+        pubsub
+            .find_matching(Topic::Channel, channel, &budget, &mut found)
+            .unwrap();
+        found
+    }
+
+    fn patterns_of(found: &Matches) -> Vec<Bytes> {
+        found.iter().map(|(_, pattern)| pattern.clone()).collect()
+    }
+
     #[test]
     fn matching_patterns_are_returned_in_the_order_of_first_use() {
         let mut pubsub = Pubsub::new(1);
@@ -204,10 +227,8 @@ mod tests {
         pubsub.subscribe(Topic::Pattern, &Bytes::from("*"), conn(2));
         pubsub.unsubscribe(Topic::Pattern, b"n*", conn(1));
         pubsub.subscribe(Topic::Pattern, &Bytes::from("n*"), conn(1));
-        let matching = pubsub
-            .matching(Topic::Channel, b"news", &Budget::new(Limits::NONE))
-            .unwrap();
-        assert_eq!(matching, ["*", "ne*", "n*"]);
+        let matching = matching(&pubsub, b"news");
+        assert_eq!(patterns_of(&matching), ["*", "ne*", "n*"]);
         assert_eq!(pubsub.receivers(Topic::Channel, b"news", &matching), 4);
     }
 
@@ -225,8 +246,7 @@ mod tests {
             let mut expected = patterns.to_vec();
             expected
                 .retain(|pattern| glob::matches(pattern.as_bytes(), channel, CaseFold::Sensitive));
-            let found = pubsub.matching(Topic::Channel, channel, &Budget::new(Limits::NONE));
-            assert_eq!(found.unwrap(), expected);
+            assert_eq!(patterns_of(&matching(&pubsub, channel)), expected);
         }
     }
 

@@ -20,6 +20,32 @@ fn messages_to_the_publisher_follow_its_whole_reply() {
 }
 
 #[test]
+fn a_notification_keeps_nothing_of_the_one_before() {
+    let mut rig = Rig::new();
+    let (listener, writer) = (rig.connect(), rig.connect());
+    rig.run(
+        listener,
+        &["PSUBSCRIBE *space*", "SUBSCRIBE __keyevent@12__:set"],
+    );
+    rig.run(
+        writer,
+        &["CONFIG SET notify-keyspace-events KE$", "SELECT 12"],
+    );
+
+    for length in [3, 5000, 1, 20_000, 2] {
+        let key = "k".repeat(length);
+        rig.run(writer, &[&format!("SET {key} v")]);
+
+        let channel = format!("__keyspace@12__:{key}");
+        let expected = [
+            wire(&[b"pmessage", b"*space*", channel.as_bytes(), b"set"]),
+            wire(&[b"message", b"__keyevent@12__:set", key.as_bytes()]),
+        ];
+        assert_eq!(rig.received(listener).as_bytes(), expected.concat());
+    }
+}
+
+#[test]
 fn client_reply_off_does_not_suppress_messages() {
     let mut rig = Rig::new();
     let one = rig.connect();

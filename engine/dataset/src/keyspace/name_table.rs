@@ -104,13 +104,13 @@ impl<M: Ord + Clone, T: Copy> NameTable<M, T> {
         self.names.get(name).into_iter().flat_map(Members::iter)
     }
 
-    /// A copy of the members of `name`, sorted. It is quicker than collecting [`Self::members`].
-    #[must_use]
-    pub fn to_vec(&self, name: &[u8]) -> Vec<M> {
+    /// Replaces the contents of `to` by the members of `name`, sorted. It is quicker than collecting [`Self::members`].
+    pub fn copy_members(&self, name: &[u8], to: &mut Vec<M>) {
+        to.clear();
         match self.names.get(name) {
-            None => Vec::new(),
-            Some(Members::One(only, _)) => vec![only.clone()],
-            Some(Members::Many(all)) => all.keys().cloned().collect(),
+            None => {}
+            Some(Members::One(only, _)) => to.push(only.clone()),
+            Some(Members::Many(all)) => to.extend(all.keys().cloned()),
         }
     }
 
