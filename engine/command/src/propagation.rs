@@ -184,6 +184,7 @@ impl Propagation {
 
     /// Frees the room that large commands have needed, but keeps `needed` bytes.
     pub fn trim(&mut self, needed: usize) {
+        self.bytes.shrink_to(needed.max(KEPT_BYTES));
         self.replacement.shrink_to(needed.max(KEPT_BYTES));
         self.aof_edits.shrink_to_fit();
     }
@@ -239,7 +240,7 @@ impl Propagation {
         } else {
             self.aof_edits.clear();
             self.bytes.clear();
-            self.bytes.shrink_to(KEPT_BYTES);
+            self.bytes.shrink_to(BUSY_BYTES);
         }
 
         debug_assert_eq!(
@@ -653,8 +654,11 @@ impl Propagation {
     }
 }
 
-/// A larger buffer is shrunk to this size when it is empty.
+/// The buffers of an idle server keep this capacity.
 const KEPT_BYTES: usize = 64 * 1024;
+/// The buffer of records keeps up to this capacity until it is trimmed. Growing anew in each iteration would copy its large values
+/// once more.
+const BUSY_BYTES: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {
