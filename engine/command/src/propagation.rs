@@ -17,7 +17,7 @@ use dovetail_aof::unit::with_optional_last;
 use dovetail_aof::write;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Entry;
-use dovetail_resp::Args;
+use dovetail_resp::{Args, LARGE_ARG_BYTES};
 use dovetail_seam::replication::ChangeTargets;
 use std::borrow::Cow;
 use std::ops::Range;
@@ -74,7 +74,8 @@ struct AofEdit {
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeBatch<'a> {
     /// Complete commands and complete transactions in the Redis protocol, in the order of execution. There is
-    /// a `SELECT` where the database changes. [`dovetail_aof::Reader`] reads them.
+    /// a `SELECT` where the database changes. [`dovetail_aof::Reader`] reads them. Only [`Propagation::flush_command`]
+    /// splits a command.
     pub bytes: &'a [u8],
     /// The offset after the last byte.
     pub end_offset: u64,
@@ -492,6 +493,67 @@ impl Propagation {
             write::request(&mut self.bytes, args);
             self.count(1);
         }
+    }
+
+    /// Whether the finished command `args` is large, and is propagated as the only record of its unit, to all targets.
+    #[must_use]
+    #[inline]
+    pub fn is_large_and_alone(&self, args: &Args<'_>) -> bool {
+        args.extent() >= LARGE_ARG_BYTES
+            && self
+                .unit
+                .is_some_and(|unit| unit.depth == 0 && unit.records == 0)
+            && self.replacement_records <= 1
+            && self.forced.is_none()
+            && self.targets == ChangeTargets::ALL
+            && self.aof_edits.is_empty()
+    }
+
+    /// Like [`Self::end_command`] followed by a flush, for a command that [`Self::is_large_and_alone`]. Its large arguments are not
+    /// buffered, so `send` gets the changes in parts that end anywhere. The last part completes the command.
+    pub fn flush_command(
+        &mut self,
+        db: DbIndex,
+        args: &Args<'_>,
+        send: &mut dyn FnMut(ChangeBatch<'_>),
+    ) {
+        debug_assert!(
+            self.is_large_and_alone(args),
+            "a unit would be flushed before it is complete"
+        );
+        self.select(db);
+
+        let mut flush = |buffered: &mut Vec<u8>, unbuffered: &[u8]| {
+            for bytes in [buffered.as_slice(), unbuffered] {
+                self.start_offset += bytes.len() as u64;
+                send(ChangeBatch {
+                    bytes,
+                    end_offset: self.start_offset,
+                    db,
+                });
+            }
+            buffered.clear();
+        };
+        if self.replacement_records == 0 {
+            write::header(&mut self.bytes, args.len());
+            for arg in args.iter_from(0) {
+                if arg.len() < LARGE_ARG_BYTES {
+                    write::bulk(&mut self.bytes, arg);
+                } else {
+                    write::bulk_header(&mut self.bytes, arg.len());
+                    flush(&mut self.bytes, arg);
+                    self.bytes.extend_from_slice(b"\r\n");
+                }
+            }
+        }
+        flush(&mut self.bytes, &self.replacement);
+
+        // The caller still ends the unit, which is now empty and begins after the command.
+        self.last_record_end = self.start_offset;
+        self.unit = None;
+        self.clear();
+        self.begin_unit();
+        self.begin_command();
     }
 
     /// Propagates a finished command that is forced, is replaced by other records, or goes only to the AOF or to

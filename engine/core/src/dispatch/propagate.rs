@@ -55,7 +55,14 @@ pub(crate) fn end_record(
     if has_changed && ctx.server.stats.slot_usages().is_some() {
         count_replicated_bytes(ctx, command, args);
     }
-    ctx.propagation.end_command(db, args, is_needed);
+    if is_needed && is_only_for_replicas(ctx) && ctx.propagation.is_large_and_alone(args) {
+        // Only the AOF needs the changes of an iteration in one piece. The backlog can copy a large value from the request.
+        let replication = &mut *ctx.server.replication;
+        ctx.propagation
+            .flush_command(db, args, &mut |part| replication.send_changes(part));
+    } else {
+        ctx.propagation.end_command(db, args, is_needed);
+    }
 
     if is_needed {
         let end = ctx.propagation.end_offset();
@@ -75,6 +82,13 @@ pub(crate) fn end_record(
     } else {
         ctx.propagation.end_unit();
     }
+}
+
+/// Whether changes go to the backlog, and to no AOF.
+#[inline]
+fn is_only_for_replicas(ctx: &ServerCtx<'_>) -> bool {
+    let persistence = &*ctx.server.persistence;
+    ctx.server.replication.streams() && !persistence.keeps_aof() && !persistence.is_loading()
 }
 
 /// Adds what the replicas get of a write to the output of its slot in CLUSTER SLOT-STATS.
