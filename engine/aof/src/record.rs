@@ -8,6 +8,7 @@
 //! Not here: repairing a truncated file, and executing the commands.
 
 mod last_file;
+mod replication;
 
 use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use dovetail_base::number::parse_i64;
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span, split_header};
 use last_file::Lookahead;
+use replication::Separate;
 use std::fmt;
 use std::ops::Range;
 
@@ -267,8 +269,10 @@ pub struct Reader {
     last_checksum: u64,
     /// What `cut` was after the last `#DT:` line.
     verified_cut: u64,
-    /// The bytes from this offset on stay in the buffer after they were parsed.
+    /// The bytes from this position on stay in the buffer after they were parsed.
     retained_from: Option<u64>,
+    /// The large arguments of a replication stream that are not in the buffer.
+    separate: Separate,
 }
 
 impl Reader {
@@ -298,6 +302,7 @@ impl Reader {
             last_checksum: 0,
             verified_cut: at,
             retained_from: None,
+            separate: Separate::default(),
         }
     }
 
@@ -310,10 +315,10 @@ impl Reader {
         }
     }
 
-    /// The bytes of memory in the reader's buffer.
+    /// The bytes of memory in the reader's buffers.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.buf.capacity()
+        self.buf.capacity() + self.separate.memory()
     }
 
     /// Frees the buffer if all of it was parsed, and it is much larger than `needed` bytes.
@@ -323,7 +328,7 @@ impl Reader {
             return;
         }
 
-        self.base = self.offset();
+        self.base += self.start as u64;
         self.start = 0;
         self.at = 0;
         self.filled = 0;
@@ -332,30 +337,10 @@ impl Reader {
         self.large = Vec::new();
     }
 
-    /// Keeps the bytes from `offset` on, also after they were parsed, and releases those before it.
-    ///
-    /// # Panics
-    /// When `offset` was released before, or is not parsed yet.
-    pub fn retain_from(&mut self, offset: u64) {
-        let parsed = self.offset();
-        let available = self.retained_from.unwrap_or(parsed)..=parsed;
-        assert!(
-            available.contains(&offset),
-            "offset {offset} is not in {available:?}"
-        );
-        self.retained_from = Some(offset);
-    }
-
-    /// The bytes that [`Self::retain_from`] keeps, followed by those that are not parsed yet.
-    #[must_use]
-    pub fn retained(&self) -> &[u8] {
-        &self.buf[self.first_needed()..self.filled]
-    }
-
     /// The position of the first byte that must stay in the buffer.
     fn first_needed(&self) -> usize {
         match self.retained_from {
-            Some(offset) => usize::try_from(offset - self.base).unwrap_or(self.start),
+            Some(position) => self.index_of(position),
             None => self.start,
         }
     }
@@ -461,7 +446,7 @@ impl Reader {
     /// Offset after the last complete item.
     #[must_use]
     pub fn offset(&self) -> u64 {
-        self.base + self.start as u64
+        self.base + self.start as u64 + self.separate.earlier_bytes
     }
 
     /// Offset of a MULTI whose EXEC has not been read.
@@ -558,6 +543,7 @@ impl Reader {
         );
 
         self.start = self.at;
+        self.separate.earlier_bytes = self.separate.parsed_bytes;
         self.stage = Stage::Record;
         self.update_boundary(&found, from, start);
         if matches!(found, Found::Command) {
@@ -615,7 +601,7 @@ impl Reader {
     /// than `count` arguments in all. Returns the offset after the last one. It checks little, and stops at what it does
     /// not understand: use it only for hints.
     pub fn peek_commands(&self, mut count: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
-        let bytes = &self.buf[self.start..self.filled];
+        let bytes = self.unparsed();
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
         let mut at = 0;
         let mut spans = Vec::new();
@@ -726,7 +712,7 @@ impl Reader {
 
     fn format_error(&self, at: usize, reason: FormatError) -> AofError {
         AofError::Format {
-            at: self.base + at as u64,
+            at: self.base + at as u64 + self.separate.parsed_bytes,
             record: self.offset(),
             reason,
         }
@@ -851,6 +837,12 @@ impl Reader {
 
     /// Reads an argument of length `len`. Returns the position after its line.
     fn arg(&mut self, len: usize) -> Result<usize, Stop> {
+        if len >= LARGE_ARG_BYTES
+            && let Some(end) = self.separate_arg(len)?
+        {
+            return Ok(end);
+        }
+
         // Check each byte of the line end as soon as it arrives, to find a wrong length early.
         let end = self.at.saturating_add(len);
         self.expect(end, b'\r', FormatError::ArgEnd)?;

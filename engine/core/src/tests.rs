@@ -27,6 +27,7 @@ mod framing;
 mod http_clients;
 mod import_mode;
 mod key_trace;
+mod large_changes;
 mod late_offers;
 mod links;
 mod logins;

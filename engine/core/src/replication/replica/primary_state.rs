@@ -9,7 +9,6 @@ use crate::replication::roles::{Purpose, Relation};
 use crate::replication::seeding::{SeedAttempts, Unpacker};
 use crate::replication::stream::history::{Ancestors, ReplicationId};
 use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
-use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;
 use dovetail_dataset::rdb::PushReader;
@@ -559,8 +558,7 @@ impl Upstream {
 
     /// A stream that begins at `offset` with the changes that have arrived while the snapshot was being loaded.
     fn take_early_changes(&mut self, offset: u64) -> Box<Stream> {
-        // Accept values of any length: the primary has applied its own limit.
-        let mut stream = Stream::new(Reader::for_stream(offset).with_arg_limit(u64::MAX));
+        let mut stream = Stream::new(offset);
         stream.take(&std::mem::take(&mut self.unapplied));
         Box::new(stream)
     }

@@ -28,12 +28,11 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// A stream that continues at the offset of `reader`.
+    /// A stream that continues at `offset`.
     #[must_use]
-    pub(crate) fn new(mut reader: Reader) -> Self {
-        reader.retain_from(reader.offset());
+    pub(crate) fn new(offset: u64) -> Self {
         Self {
-            reader,
+            reader: Reader::for_replica(offset),
             queue: None,
             postponed: None,
             held: None,
@@ -48,7 +47,7 @@ impl Stream {
     /// Returns the stream, and leaves an empty one that reports its memory until the caller puts it back.
     #[must_use]
     pub(crate) fn lend(&mut self) -> Self {
-        let stream = std::mem::replace(self, Self::new(Reader::for_stream(0)));
+        let stream = std::mem::replace(self, Self::new(0));
         self.lent_memory = stream.memory();
         stream
     }
@@ -67,13 +66,13 @@ impl Stream {
     /// Adds received bytes.
     pub(crate) fn take(&mut self, bytes: &[u8]) {
         self.has_news |= !bytes.is_empty();
-        self.reader.push(bytes);
+        self.reader.receive(bytes);
     }
 
     /// Number of received bytes that are not in the backlog yet.
     #[must_use]
     pub(in crate::replication) fn pending_bytes(&self) -> usize {
-        self.reader.retained().len()
+        self.reader.retained_bytes()
     }
 
     /// Whether there is work to do: bytes have arrived since the last [`Self::pass_on`], or a change is postponed or held.
@@ -92,10 +91,7 @@ impl Stream {
     /// bytes begin.
     pub(crate) fn pass_on(&mut self, until: u64, backlog: &mut Backlog) {
         self.has_news = false;
-        let executed = until.saturating_sub(backlog.end());
-        let len = usize::try_from(executed).unwrap_or(usize::MAX);
-        backlog.append(&self.reader.retained()[..len]);
-        self.reader.retain_from(until);
+        self.reader.release(until, |bytes| backlog.append(bytes));
     }
 
     /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
@@ -124,7 +120,7 @@ mod tests {
         }
 
         let mut backlog = Backlog::new(0);
-        let mut stream = Stream::new(Reader::for_stream(0));
+        let mut stream = Stream::new(0);
         for chunk in wire.chunks(70_000) {
             stream.take(chunk);
             while stream.reader.next_item().unwrap().is_some() {}
@@ -141,7 +137,7 @@ mod tests {
     fn only_complete_commands_and_transactions_reach_the_backlog() {
         let wire = b"*1\r\n$4\r\nPING\r\n*1\r\n$5\r\nMULTI\r\n*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n*1\r\n";
         let mut backlog = Backlog::new(100);
-        let mut stream = Stream::new(Reader::new(100));
+        let mut stream = Stream::new(100);
         let mut ends = Vec::new();
         for byte in wire {
             stream.take(&[*byte]);
