@@ -38,7 +38,7 @@ pub struct Tls<P> {
     state: Box<TlsState>,
     /// Holds decrypted input while the engine reads it through the last event.
     plain: Vec<u8>,
-    /// A buffer in which the pieces of a reply are joined before they are encrypted.
+    /// A buffer in which the short pieces of a reply are joined before they are encrypted.
     gathered: Vec<u8>,
     /// A buffer for the encrypted bytes that go to the wrapped poller.
     records: ReplyBuf,
@@ -64,22 +64,12 @@ impl<P: SystemPoller> Tls<P> {
         let Session { output, codec, .. } = session;
         let mut left = output.take_share();
         while left > 0 && self.below.unsent(id) == 0 {
-            // Take one chunk of plain text. Several pieces are copied together, so that they share a record.
             let mut pieces = Output::empty_pieces();
             let used = output.pieces(left.min(CHUNK_BYTES), &mut pieces);
-            let bytes: &[u8] = match &pieces[..used] {
-                [only] => only,
-                several => {
-                    self.gathered.clear();
-                    for piece in several {
-                        self.gathered.extend_from_slice(piece);
-                    }
-                    &self.gathered
-                }
-            };
+            let chunk = &pieces[..used];
+            let len = chunk.iter().map(|piece| piece.len()).sum();
 
-            let len = bytes.len();
-            let encrypted = codec.send(bytes, self.records.tail());
+            let encrypted = codec.send_pieces(chunk, &mut self.gathered, self.records.tail());
             output.charge(&mut self.records);
             output.advance(len);
             left -= len;

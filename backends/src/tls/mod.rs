@@ -74,6 +74,19 @@ pub enum Peer {
     Server(Endpoint),
 }
 
+/// Where the decrypted input of a connection goes.
+pub(crate) trait PlainText {
+    /// Appends the contents of a record.
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "nothing decrypts"))]
+    fn put(&mut self, bytes: &[u8]);
+}
+
+impl PlainText for Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
 /// The state of a connection after its input was processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {

@@ -2,12 +2,13 @@
 //!
 //! [`Credentials::load`] fails, so no value of these types can exist, and the compiler drops the code that handles them.
 
-use super::Progress;
+use super::{PlainText, Progress};
 use dovetail_base::{Endpoint, ListenerPurpose};
 use dovetail_config::Tls;
 use dovetail_seam::host::TlsCertificates;
 use dovetail_seam::poller::{CertificateUsers, SystemError};
 use std::convert::Infallible;
+use std::io::IoSlice;
 use std::net::TcpStream;
 
 const MISSING: &str = "tls-port, tls-replication and tls-cluster need TLS, which this program was built without: \
@@ -70,12 +71,21 @@ impl Codec {
     pub(crate) const fn receive(
         &mut self,
         _: &mut [u8],
-        _: &mut Vec<u8>,
+        _: &mut dyn PlainText,
     ) -> Result<Progress, Error> {
         match self.never {}
     }
 
     pub(crate) const fn send(&mut self, _: &[u8], _: &mut Vec<u8>) -> Result<(), Error> {
+        match self.never {}
+    }
+
+    pub(crate) const fn send_pieces(
+        &mut self,
+        _: &[IoSlice<'_>],
+        _: &mut Vec<u8>,
+        _: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         match self.never {}
     }
 

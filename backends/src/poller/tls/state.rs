@@ -3,10 +3,10 @@
 //! it.
 
 use super::session::{Origin, Phase, Session, Sessions};
-use crate::poller::sockets::Pending;
+use crate::poller::sockets::{Fill, Pending};
 use crate::sys::clock;
 use crate::tls::errors::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW};
-use crate::tls::{Codec, Credentials, Peer, TlsHost, reason};
+use crate::tls::{Codec, Credentials, Peer, PlainText, TlsHost, reason};
 use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_seam::poller::{Event, Reading, SocketInfo, SystemError};
 use std::collections::VecDeque;
@@ -46,6 +46,19 @@ fn handshake_event(
 #[inline]
 fn takes_input_at_once(session: &Session) -> bool {
     session.reading == Reading::On && session.fill.is_none() && session.undelivered.is_empty()
+}
+
+/// Decrypted input, of which the engine's buffer for a large value takes its share first.
+struct Decrypted<'a> {
+    fill: Option<&'a mut Fill>,
+    rest: &'a mut Vec<u8>,
+}
+
+impl PlainText for Decrypted<'_> {
+    fn put(&mut self, bytes: &[u8]) {
+        let taken = self.fill.as_mut().map_or(0, |fill| fill.take(bytes));
+        self.rest.extend_from_slice(&bytes[taken..]);
+    }
 }
 
 /// The result of handling one event of the wrapped poller: an event or input for the engine, or nothing.
@@ -295,7 +308,13 @@ impl TlsState {
         };
 
         plain.clear();
-        let progress = match session.codec.receive(bytes, plain) {
+        // Older input must reach the large value first.
+        let fills = session.undelivered.is_empty();
+        let mut decrypted = Decrypted {
+            fill: session.fill.as_deref_mut().filter(|_| fills),
+            rest: plain,
+        };
+        let progress = match session.codec.receive(bytes, &mut decrypted) {
             Ok(progress) => progress,
             Err(error) => {
                 self.fail(conn, reason(&error));
@@ -326,17 +345,11 @@ impl TlsState {
             return TlsOutput::Bytes(conn);
         }
 
-        // Buffer the plain text. `resume` delivers it after the events before it. The engine's buffer
-        // for a large value (`fill`) takes its share now, unless older input waits.
-        if let Some(fill) = &mut session.fill
-            && session.undelivered.is_empty()
-        {
-            fill.take_from(plain);
-            if fill.missing() > 0 {
-                self.pending
-                    .push_back(Pending::Event(Event::Filling { conn }));
-            }
+        if fills && session.fill.as_ref().is_some_and(|fill| fill.missing() > 0) {
+            self.pending
+                .push_back(Pending::Event(Event::Filling { conn }));
         }
+        // Buffer the plain text. `resume` delivers it after the events before it.
         session.undelivered.append(plain);
         self.pending.push_back(Pending::Resume(conn));
         TlsOutput::Again

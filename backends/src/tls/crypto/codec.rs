@@ -3,7 +3,7 @@
 //! Shape: rustls keeps the keys and the state of the handshake. This type keeps the only other thing that an idle
 //! connection can have: the beginning of an incomplete record.
 
-use crate::tls::Progress;
+use crate::tls::{PlainText, Progress};
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::UnbufferedServerConnection;
@@ -11,12 +11,20 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus,
 };
 use rustls::{ClientConfig, Error, InvalidMessage, PeerIncompatible, ServerConfig};
+use std::io::IoSlice;
 use std::sync::Arc;
 
 /// The most that one record adds to its contents, in bytes: header, nonce, type and tag.
 const RECORD_OVERHEAD: usize = 32;
 /// The maximum number of plain bytes in one record.
 const RECORD_BYTES: usize = 16 * 1024;
+/// The header of a record has its type, its version, and two bytes for the length of the rest.
+const HEADER_BYTES: usize = 5;
+
+/// A piece of output of at least this length is encrypted where it is. Shorter ones are joined, so that they share records.
+const LONG_PIECE_BYTES: usize = 2 * RECORD_BYTES;
+/// So many bytes of a long piece still join those before it. A large value begins at a page, which is slow for a record; see [`step`].
+const JOINED_START_BYTES: usize = 1024;
 
 /// The most input that may stay unused. rustls leaves all records of an incomplete handshake message in our buffer. It
 /// limits the message to 64 KiB, but not the size of the records that carry it.
@@ -141,20 +149,31 @@ impl Codec {
     pub(crate) fn receive(
         &mut self,
         bytes: &mut [u8],
-        plain: &mut Vec<u8>,
+        plain: &mut dyn PlainText,
     ) -> Result<Progress, Error> {
         let mut outgoing = std::mem::take(&mut self.outgoing);
-        let mut done = if self.incoming.is_empty() {
-            let (used, done) = self.process(bytes, plain, &mut outgoing, Task::Nothing);
-            self.incoming.extend_from_slice(&bytes[used..]);
-            done
-        } else {
-            let mut incoming = std::mem::take(&mut self.incoming);
-            incoming.extend_from_slice(bytes);
+        let mut incoming = std::mem::take(&mut self.incoming);
+        let mut rest = bytes;
+
+        // Only a record that arrives in pieces is copied. The others are decrypted where they are.
+        let mut done = loop {
+            if incoming.is_empty() {
+                let (used, done) = self.process(rest, plain, &mut outgoing, Task::Nothing);
+                begin_record(&mut incoming, &rest[used..]);
+                break done;
+            }
+
+            let len = missing_bytes(&incoming).map_or(rest.len(), |len| len.min(rest.len()));
+            let (now, later) = rest.split_at_mut(len);
+            incoming.extend_from_slice(now);
+            rest = later;
             let (used, done) = self.process(&mut incoming, plain, &mut outgoing, Task::Nothing);
-            self.keep_rest(incoming, used);
-            done
+            incoming.drain(..used);
+            if rest.is_empty() || done.is_err() {
+                break done;
+            }
         };
+        self.keep_rest(incoming, 0);
 
         if done.is_ok() && !self.is_at_end && self.incoming.len() > INCOMING_BYTES_MAX {
             self.has_failed = true;
@@ -189,6 +208,39 @@ impl Codec {
         self.write(Task::Encrypt(bytes), out)
     }
 
+    /// Like [`Self::send`], for the concatenation of `pieces`. `joined` is a buffer for the short ones.
+    ///
+    /// # Errors
+    /// Those of [`Self::send`].
+    pub(crate) fn send_pieces(
+        &mut self,
+        pieces: &[IoSlice<'_>],
+        joined: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        if let [only] = pieces {
+            return self.send(only, out);
+        }
+        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+        out.reserve(len + (len / RECORD_BYTES + 2 * pieces.len()) * RECORD_OVERHEAD);
+
+        joined.clear();
+        for piece in pieces {
+            if piece.len() < LONG_PIECE_BYTES {
+                joined.extend_from_slice(piece);
+                continue;
+            }
+            let (start, rest) = piece.split_at(JOINED_START_BYTES);
+            let (records, end) = rest.split_at(rest.len() - rest.len() % RECORD_BYTES);
+            joined.extend_from_slice(start);
+            self.send(joined, out)?;
+            self.send(records, out)?;
+            joined.clear();
+            joined.extend_from_slice(end);
+        }
+        self.send(joined, out)
+    }
+
     /// Appends `close_notify` to `out`, which tells the peer that nothing more follows.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
         // Ignore the error: a failed connection has sent an alert, and needs no `close_notify`.
@@ -209,7 +261,7 @@ impl Codec {
     fn process(
         &mut self,
         input: &mut [u8],
-        plain: &mut Vec<u8>,
+        plain: &mut dyn PlainText,
         outgoing: &mut Vec<u8>,
         mut task: Task<'_>,
     ) -> (usize, Result<Progress, Error>) {
@@ -292,10 +344,30 @@ impl Codec {
     }
 }
 
+/// How many bytes complete the first record of `incoming`, or its header. `None` if it is complete, and a part of a longer
+/// handshake message.
+fn missing_bytes(incoming: &[u8]) -> Option<usize> {
+    let contents = match incoming.first_chunk::<HEADER_BYTES>() {
+        Some(&[.., high, low]) => usize::from(u16::from_be_bytes([high, low])),
+        None => 0,
+    };
+    let missing = (HEADER_BYTES + contents).saturating_sub(incoming.len());
+    (missing > 0).then_some(missing)
+}
+
+/// Puts the `start` of a record into the empty `incoming`, with room for its rest. Growing later would copy it again.
+fn begin_record(incoming: &mut Vec<u8>, start: &[u8]) {
+    if !start.is_empty() {
+        let len = start.len() + missing_bytes(start).unwrap_or(0);
+        incoming.reserve_exact(len.min(RECORD_BYTES + RECORD_OVERHEAD));
+        incoming.extend_from_slice(start);
+    }
+}
+
 /// Handles one state of rustls. Returns how many bytes of the input are no longer needed.
 fn step<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
-    plain: &mut Vec<u8>,
+    plain: &mut dyn PlainText,
     outgoing: &mut Vec<u8>,
     task: &mut Task<'_>,
 ) -> (usize, Result<RustlsOutcome, Error>) {
@@ -305,7 +377,7 @@ fn step<Data>(
             while let Some(record) = traffic.next_record() {
                 let record = record?;
                 discarded += record.discard;
-                plain.extend_from_slice(record.payload);
+                plain.put(record.payload);
             }
             Ok(RustlsOutcome::Again)
         }

@@ -10,6 +10,7 @@ use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, Error, HandshakeKind, NamedGroup, RootCertStore};
+use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -272,6 +273,68 @@ fn one_self_signed_certificate_serves_both_ends() {
         server.send(b"reply", &mut reply).unwrap();
         client.receive(&mut reply, &mut received).unwrap();
         assert_eq!(received, b"reply");
+    }
+}
+
+/// Bytes in which a shift by any length of a record or a piece shows.
+fn numbered(len: usize) -> Vec<u8> {
+    (0..=250).cycle().take(len).collect()
+}
+
+#[test]
+fn records_are_decrypted_wherever_a_read_ends() {
+    for protocols in ["TLSv1.2", "TLSv1.3"] {
+        let (mut client, mut server) = pair(|tls| tls.tls_protocols = Text::from(protocols));
+        exchange(&mut client, &mut server).unwrap();
+        let idle_memory = server.memory();
+        let sent = numbered(20 + 16_384);
+
+        // The cuts fall into both headers, around the end of the short record, and before the end of the full one.
+        let cuts = (0..60).chain(16_440..16_448);
+        for (first, second) in cuts.flat_map(|cut| [(cut, 1), (cut, 48)]) {
+            let mut records = Vec::new();
+            client.send(&sent, &mut records).unwrap();
+            client.send(b"next", &mut records).unwrap();
+            let (first, rest) = records.split_at_mut(first);
+            let (second, third) = rest.split_at_mut(second.min(rest.len()));
+
+            let mut received = Vec::new();
+            for read in [first, second, third] {
+                server.receive(read, &mut received).unwrap();
+            }
+            assert!(received.strip_suffix(b"next") == Some(&sent), "{protocols}");
+            assert_eq!(server.memory(), idle_memory);
+        }
+    }
+}
+
+#[test]
+fn short_and_long_pieces_are_sent_in_order() {
+    let (mut client, mut server) = pair(|_| {});
+    exchange(&mut client, &mut server).unwrap();
+    let all = numbered(200_000);
+    let mut joined = b"an earlier reply".to_vec();
+
+    for long in [32_767, 32_768, 33_791, 33_792, 33_793, 65_536] {
+        for lengths in [
+            &[long][..],
+            &[9, long, 2],
+            &[long, long],
+            &[1, 20_000, long, 3, long],
+        ] {
+            let mut rest = all.as_slice();
+            let pieces: Vec<_> = lengths
+                .iter()
+                .map(|len| IoSlice::new(rest.split_off(..*len).unwrap()))
+                .collect();
+
+            let (mut records, mut received) = (Vec::new(), Vec::new());
+            server
+                .send_pieces(&pieces, &mut joined, &mut records)
+                .unwrap();
+            client.receive(&mut records, &mut received).unwrap();
+            assert!(received == all[..lengths.iter().sum()], "{lengths:?}");
+        }
     }
 }
 
