@@ -17,6 +17,9 @@ use std::os::fd::AsFd;
 /// While more input of clients is buffered, no client has a multishot receive.
 const READ_AHEAD_BYTES_MAX: usize = 2 << 20;
 
+/// A pool with this many buffers can bring the whole share of another server in one iteration.
+const SERVER_BUFFERS: usize = Share::Server.bytes().div_ceil(Share::Client.bytes());
+
 fn may_read_ahead() -> bool {
     Input::all_read_ahead() <= READ_AHEAD_BYTES_MAX
 }
@@ -45,6 +48,9 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             _ => {
                 conn.requests.is_receiving = true;
                 let is_client = conn.allowance.share == Share::Client;
+                if !is_client {
+                    self.ring.grow_pool_for(SERVER_BUFFERS);
+                }
                 let shots = if std::mem::take(&mut conn.expects_large_value) {
                     Shots::Single(SMALL_RECEIVE_BYTES)
                 } else if is_client && (conn.requests.single_receives > 0 || !may_read_ahead()) {

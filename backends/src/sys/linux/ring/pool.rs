@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// The most buffers, a power of two. If more connections have input at once, the others get theirs in the next iteration.
 pub(super) const BUFFERS: u16 = 256;
 /// The kernel uses its buffers in turn, so large messages make them all resident. It gets more only for more connections.
-const FIRST_BUFFERS: usize = 64;
+const FIRST_BUFFERS: usize = 8;
 /// One receive must be able to bring a whole share. Small messages touch only the first page.
 const BUFFER_BYTES: usize = Share::Client.bytes();
 /// Bytes before the first buffer: the ring of free buffers, rounded up so that the buffers are aligned.
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn each_further_buffer_is_provided_once() {
         let mut pool = Pool::new().unwrap();
-        for (count, provided) in [(1, 64), (100, 100), (70, 100), (5000, BUFFERS)] {
+        for (count, provided) in [(1, 8), (100, 100), (70, 100), (5000, BUFFERS)] {
             pool.grow_to(count);
             assert_eq!(pool.tail, provided);
         }
