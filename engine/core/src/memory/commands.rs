@@ -129,7 +129,8 @@ impl Usage {
 
         // Changes beyond the backlog's size are kept only because replicas still need them.
         let changes = ctx.server.replication.backlog().memory() as u64;
-        let backlog = changes.min(ctx.server.replication.backlog_bytes(ctx.config));
+        let spare = ctx.server.replication.backlog().spare_memory() as u64;
+        let backlog = changes.min(ctx.server.replication.backlog_bytes(ctx.config) + spare);
         let transient = ctx.transient_memory();
         let tier = ctx.keyspace.tier();
         debug_assert!(

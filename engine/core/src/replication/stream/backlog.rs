@@ -21,12 +21,19 @@ const _: () = assert!(
     "no part of a block would be sent without a copy"
 );
 
+/// The most forgotten blocks that are kept for reuse. An iteration seldom needs more.
+const SPARE_BLOCKS_MAX: usize = 32;
+/// A small backlog keeps only one spare block for so many full ones.
+const BLOCKS_PER_SPARE: usize = 16;
+
 /// The most recent bytes of the replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// Full blocks. `open` follows them.
     full: VecDeque<Bytes>,
     open: Vec<u8>,
+    /// Empty blocks. If the allocator got them, large values would split their pages, and new blocks would cause page faults.
+    spare: Vec<Vec<u8>>,
     /// Offset of the first byte in the backlog.
     begin: u64,
     /// The offset at which the last erasure has begun its rewrite. Earlier bytes may have deleted values.
@@ -82,7 +89,13 @@ impl Backlog {
     /// Allocated memory in bytes.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        self.full.len() * BLOCK_BYTES + self.open.capacity()
+        (self.full.len() + self.spare.len()) * BLOCK_BYTES + self.open.capacity()
+    }
+
+    /// The part of [`Self::memory`] that is kept for the next blocks.
+    #[must_use]
+    pub(crate) const fn spare_memory(&self) -> usize {
+        self.spare.len() * BLOCK_BYTES
     }
 
     /// Appends `bytes` to the stream.
@@ -109,6 +122,9 @@ impl Backlog {
     /// Allocates the whole open block at once, to avoid copying it each time it grows.
     fn open_block(&mut self) {
         debug_assert!(self.open.len() < BLOCK_BYTES, "a full block is still open");
+        if self.open.capacity() == 0 {
+            self.open = self.spare.pop().unwrap_or_default();
+        }
         self.open.reserve_exact(BLOCK_BYTES - self.open.len());
     }
 
@@ -253,10 +269,18 @@ impl Backlog {
     /// Removes full blocks that end at or before `offset`.
     pub(in crate::replication) fn forget(&mut self, offset: u64) {
         let end = self.end();
-        while !self.full.is_empty() && self.begin + BLOCK_BYTES as u64 <= offset {
-            self.full.pop_front();
+        while self.begin + BLOCK_BYTES as u64 <= offset
+            && let Some(block) = self.full.pop_front()
+        {
             self.begin += BLOCK_BYTES as u64;
+            // The output of a replica may still have the block.
+            if let Ok(mut block) = block.try_into_mut() {
+                block.clear();
+                self.spare.push(block.into());
+            }
         }
+        self.spare
+            .truncate(SPARE_BLOCKS_MAX.min(self.full.len() / BLOCKS_PER_SPARE));
         debug_assert_eq!(
             self.end(),
             end,
@@ -327,6 +351,25 @@ mod tests {
             backlog.copy(1003..backlog.end() - 2, &mut copy);
             assert!(copy == all[3..all.len() - 2], "{len}");
         }
+    }
+
+    #[test]
+    fn a_forgotten_block_is_reused_unless_a_replica_still_sends_it() {
+        let all = sample(40 * BLOCK_BYTES);
+        let mut backlog = Backlog::new(0);
+        backlog.append(&all);
+        let mut unsent = ReplyBuf::new();
+        backlog.read(0, BLOCK_BYTES, &mut unsent);
+
+        backlog.forget(2 * BLOCK_BYTES as u64);
+        assert_eq!(backlog.memory(), 39 * BLOCK_BYTES);
+        backlog.append(&all[7..][..BLOCK_BYTES]);
+        assert_eq!(backlog.memory(), 39 * BLOCK_BYTES);
+
+        let mut newest = Vec::new();
+        backlog.copy(all.len() as u64..backlog.end(), &mut newest);
+        assert!(newest == all[7..][..BLOCK_BYTES]);
+        assert!(unsent.to_vec() == all[..BLOCK_BYTES]);
     }
 
     #[test]
