@@ -10,6 +10,9 @@
 //! Cost: one receive and one send per connection and iteration.
 
 mod listeners;
+mod trigger;
+
+pub use trigger::Trigger;
 
 use super::ListenSocket;
 use super::input::Input;
@@ -27,7 +30,7 @@ use dovetail_seam::poller::{
     CallCounts, Close, Event, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions,
     Switchable, SystemError, Target, Wake,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
@@ -38,10 +41,12 @@ const WAKER_TOKEN: u64 = u64::MAX;
 
 /// Reports which descriptors are ready: epoll, poll or select.
 ///
-/// The documentation of [`Poller`] has a complete example.
+/// The documentation of [`Poller`] has a complete example, and `docs/writing-a-poller.md` builds an edge-triggered one.
 pub trait ReadySource: Sized {
     /// The name of the poller.
     const NAME: &'static str;
+    /// When [`Self::wait`] reports a descriptor.
+    const TRIGGER: Trigger = Trigger::Level;
 
     /// How many system calls [`Self::change`] makes, for the statistics: none, unless the kernel keeps the list.
     const CALLS_PER_CHANGE: u64 = 0;
@@ -50,8 +55,8 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// When the kernel does not support it.
     fn open(options: OpenOptions) -> Result<Self, SystemError>;
-    /// Changes the events that `fd` is watched for from `was` to `wanted`; the two always differ. `Interest::NONE`
-    /// means that the descriptor is not registered.
+    /// Changes the events that `fd` is watched for from `was` to `wanted`. `Interest::NONE` means that the descriptor is
+    /// not registered. The two differ, unless the call only arms a descriptor of a [one-shot](Trigger::OneShot) source.
     ///
     /// # Errors
     /// When the descriptor cannot be registered.
@@ -76,6 +81,13 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// `EINTR` when a signal interrupts the wait.
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError>;
+    /// Whether a wait may have found that the peer has ended its stream, or that the connection has failed. The poller asks
+    /// only an [edge-triggered](Trigger::Edge) source, after a receive that has not filled its buffer.
+    ///
+    /// With the default, the poller receives until `EAGAIN`. A source that knows, as from `EPOLLRDHUP`, saves that last call.
+    fn may_have_hung_up(&self, _token: u64) -> bool {
+        true
+    }
     /// Checks that `fd` can be watched.
     ///
     /// # Errors
@@ -102,6 +114,8 @@ pub struct Readiness<S> {
     /// the poller checks the waker's flag to learn of a wake.
     is_waker_unread: bool,
     ready: Vec<Ready>,
+    /// The events that the source has reported and does not repeat, by token. Always empty with [`Trigger::Level`].
+    reported: BTreeMap<u64, Interest>,
     /// Index of the next entry of `ready` to process.
     at: usize,
     /// How many entries at the end of `ready` belong to the next round.
@@ -130,7 +144,7 @@ pub struct Readiness<S> {
 /// The result of processing one ready connection.
 enum Processed {
     Nothing,
-    /// The receive buffer has `len` bytes. With `has_more`, the socket has given all that it was asked for.
+    /// The receive buffer has `len` bytes. With `has_more`, the socket may have further input.
     Bytes {
         conn: ConnId,
         len: usize,
@@ -160,6 +174,7 @@ impl<S: ReadySource> Readiness<S> {
                 self.writers += usize::from(wanted.write);
                 self.writers -= usize::from(conn.registered.write);
                 conn.registered = wanted;
+                self.on_changed(id);
             }
             Err(fault) => {
                 conn.fault.get_or_insert(fault);
@@ -222,7 +237,7 @@ impl<S: ReadySource> Readiness<S> {
         };
         match conn.send_queued(&mut self.calls) {
             Err(fault) => return self.on_send_failed(id, fault),
-            Ok(None) => {}
+            Ok(None) => self.on_exhausted(id.to_bits(), Interest::WRITE),
             Ok(Some(_)) if conn.can_finish_closing() => return self.end_connection(id),
             Ok(Some(progress)) => self.sockets.report(progress),
         }
@@ -267,11 +282,10 @@ impl<S: ReadySource> Readiness<S> {
                 return Processed::Bytes {
                     conn: id,
                     len,
-                    has_more: len == wanted,
+                    has_more: len == wanted || self.on_short_receive(id),
                 };
             }
-            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
-            Err(fault) => self.fail(id, fault),
+            Err(fault) => self.on_receive_failed(id, fault),
         }
         Processed::Nothing
     }
@@ -283,10 +297,17 @@ impl<S: ReadySource> Readiness<S> {
             Ok(Socket::HasMore) => return Processed::MoreAfterValue,
             Ok(Socket::Served) => {}
             Ok(Socket::AtEnd) => self.on_end_of_input(id),
-            Err(fault) if would_block(fault) || is_interrupted(fault) => {}
-            Err(fault) => self.fail(id, fault),
+            Err(fault) => self.on_receive_failed(id, fault),
         }
         Processed::Nothing
+    }
+
+    fn on_receive_failed(&mut self, id: ConnId, fault: SystemError) {
+        if would_block(fault) {
+            self.on_exhausted(id.to_bits(), Interest::READ);
+        } else if !is_interrupted(fault) {
+            self.fail(id, fault);
+        }
     }
 
     fn on_end_of_input(&mut self, id: ConnId) {
@@ -357,7 +378,16 @@ impl<S: ReadySource> Readiness<S> {
         self.accept_pause.limit(timeout)
     }
 
+    /// Fills the empty list `ready` with all descriptors that may be ready.
     fn wait_for_ready(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
+        match S::TRIGGER {
+            Trigger::Level => self.wait_for_source(timeout),
+            Trigger::Edge => self.wait_for_edges(timeout),
+            Trigger::OneShot => self.arm_and_wait(timeout),
+        }
+    }
+
+    fn wait_for_source(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         self.assumed_source_calls += 1;
         match self.source.wait(timeout, &mut self.ready) {
             Err(fault) if !is_interrupted(fault) => Err(fault),
@@ -438,6 +468,7 @@ impl<S: ReadySource> Switchable for Readiness<S> {
             is_waker_armed: false,
             is_waker_unread: false,
             ready: Vec::new(),
+            reported: BTreeMap::new(),
             at: 0,
             next_round: 0,
             is_over: false,
@@ -560,6 +591,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                     continue;
                 }
                 self.calls.syscalls += 1;
+                self.on_exhausted(WAKER_TOKEN, Interest::READ);
                 if self.sockets.waker.reset() {
                     return Some(Event::Woken);
                 }

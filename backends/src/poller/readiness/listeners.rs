@@ -58,7 +58,10 @@ impl<S: ReadySource> Readiness<S> {
                     self.update_interest(conn);
                     return Some(event);
                 }
-                Err(fault) if would_block(fault) => return None,
+                Err(fault) if would_block(fault) => {
+                    self.on_exhausted(listener_token(listener), Interest::READ);
+                    return None;
+                }
                 Err(fault) if is_out_of_resources(fault) || is_broken(fault) => break fault,
                 // This client disconnected before it was accepted: try the next one.
                 Err(_) => {}
