@@ -68,7 +68,7 @@ impl Contract {
     }
 
     /// The text of an item of the numbered list in the documentation.
-    fn rule(self, number: u32) -> String {
+    pub(crate) fn rule(self, number: u32) -> String {
         let label = format!(" {number}. ");
         let mut lines = self.source.lines().map(|line| {
             let text = line.strip_prefix("///").or(line.strip_prefix("//!"));

@@ -6,6 +6,7 @@
 //! In the comments of these modules, "the engine" means any `Machine` that the event loop runs, Sentinel too.
 
 pub mod choose;
+pub mod due;
 pub mod epoll;
 mod input;
 #[cfg_attr(portable, path = "no_io_uring.rs")]

@@ -445,7 +445,7 @@ impl<S: ReadySource> Readiness<S> {
 }
 
 /// The events (read, write) that a connection must be watched for in its current state.
-fn wanted(conn: &Conn) -> Interest {
+pub(super) fn wanted(conn: &Conn) -> Interest {
     let read = conn.phase == Phase::Open && conn.reading == Reading::On && !conn.is_at_end;
     let write = match conn.phase {
         Phase::Connecting => true,

@@ -29,6 +29,7 @@ crate::poller! {
 #[cfg(feature = "slow-tests")]
 mod more {
     use super::{Epoll, Poll, Select, ThreadedSockets, Threads, Tls, TlsSockets};
+    use crate::pollers::encrypted::ThreadedTlsSockets;
     use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 
     crate::poller! {
@@ -36,7 +37,6 @@ mod more {
         io_uring: IoUring;
         #[ignore = "needs io_uring"]
         io_uring_with_fallbacks: MinimalUring;
-        epoll_with_idle_threads: Threads<Epoll>;
     }
 
     crate::poller! {
@@ -57,13 +57,14 @@ mod more {
         io_uring_with_threads: ThreadedSockets<Threads<IoUring>>;
         #[ignore = "needs io_uring"]
         io_uring_with_fallbacks_and_threads: ThreadedSockets<Threads<MinimalUring>>;
+        epoll_with_idle_threads: ThreadedSockets<Threads<Epoll>, 1>;
         epoll_beside_one_thread: ThreadedSockets<Threads<Epoll>, 2>;
         #[ignore = "needs io_uring"]
         io_uring_beside_one_thread: ThreadedSockets<Threads<IoUring>, 2>;
-        epoll_beside_one_thread_with_tls: TlsSockets<Threads<Tls<Epoll>>, 2>;
+        epoll_beside_one_thread_with_tls: ThreadedTlsSockets<Threads<Tls<Epoll>>, 2>;
         #[ignore = "needs a full run"]
-        epoll_with_threads_and_tls: TlsSockets<Threads<Tls<Epoll>>>;
+        epoll_with_threads_and_tls: ThreadedTlsSockets<Threads<Tls<Epoll>>>;
         #[ignore = "needs io_uring"]
-        io_uring_with_threads_and_tls: TlsSockets<Threads<Tls<IoUring>>>;
+        io_uring_with_threads_and_tls: ThreadedTlsSockets<Threads<Tls<IoUring>>>;
     }
 }

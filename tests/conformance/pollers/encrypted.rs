@@ -1,17 +1,15 @@
 //! The environment in which pollers serve encrypted connections: the cases see the plain bytes.
 
 use crate::pollers::environment::{
-    Environment, Peer, ReadResult, SocketPoller, tcp_listen_socket, with_threads,
+    Environment, KernelSockets, Peer, ReadResult, SocketPoller, ThreadedSockets, tcp_listen_socket,
 };
-use dovetail_backends::poller::Standard;
-use dovetail_backends::poller::io_uring::IoUring;
-use dovetail_backends::poller::tls::Tls;
+use dovetail_backends::poller::due::Due;
 use dovetail_backends::poller::{ListenSocket, Sockets};
 use dovetail_backends::sys::socket;
 use dovetail_backends::tls::{Credentials, Peer as TlsEnd, TlsHost};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_config::{Text, Tls as Settings};
-use dovetail_seam::poller::{Endpoint, OpenOptions, SocketOptions, SystemError, Target};
+use dovetail_seam::poller::{Endpoint, OpenOptions, Poller as _, SystemError, Target};
 use dovetail_tests::certificates::Certificates;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -34,8 +32,8 @@ fn certificates() -> &'static Certificates {
 pub(crate) struct TestHost {
     credentials: Arc<Credentials>,
     handshake_max: Micros,
-    handshakes_max: usize,
-    failures: Mutex<Vec<SystemError>>,
+    pub(crate) handshakes_max: usize,
+    pub(crate) failures: Mutex<Vec<SystemError>>,
 }
 
 impl TestHost {
@@ -76,7 +74,7 @@ impl TlsHost for TestHost {
 }
 
 /// Opens an encrypting poller.
-fn open<P: SocketPoller>(host: &Arc<TestHost>) -> P {
+pub(crate) fn open<P: SocketPoller>(host: &Arc<TestHost>) -> P {
     assert!(P::LAYERS.tls);
     let mut poller = P::open(OpenOptions::expecting(16)).unwrap();
     let sockets = Sockets::new().unwrap();
@@ -86,29 +84,32 @@ fn open<P: SocketPoller>(host: &Arc<TestHost>) -> P {
 }
 
 /// Real sockets with one of the pollers that encrypt.
-#[derive(Debug)]
-pub(crate) struct TlsSockets<P, const THREADS: u32 = 4>(PhantomData<P>);
+pub type TlsSockets<P> = Encrypted<KernelSockets<P>>;
+/// Like [`TlsSockets`], for a poller with threads.
+pub type ThreadedTlsSockets<P, const THREADS: u32 = 4> = Encrypted<ThreadedSockets<P, THREADS>>;
 
-impl<P: SocketPoller, const THREADS: u32> Environment for TlsSockets<P, THREADS> {
+/// The environment `S`, with TLS on all connections.
+#[derive(Debug)]
+pub struct Encrypted<S>(PhantomData<S>);
+
+impl<S: Environment<P: SocketPoller>> Environment for Encrypted<S> {
     /// Encryption is slow in a test build.
     const SOAK_SEEDS: u64 = 1;
-    type P = P;
+    type P = S::P;
     type Peer = TlsPeer;
 
     fn new() -> Self {
         Self(PhantomData)
     }
 
-    fn open(&mut self) -> P {
+    fn open(&mut self) -> S::P {
         let mut poller = open(&TestHost::new(Micros::from_secs(100)));
         Self::configure(&mut poller);
         poller
     }
 
-    fn configure(poller: &mut P) {
-        if P::LAYERS.threads {
-            poller.set_options(with_threads(THREADS));
-        }
+    fn configure(poller: &mut S::P) {
+        S::configure(poller);
     }
 
     fn listen(&mut self) -> (ListenSocket, Endpoint) {
@@ -129,16 +130,21 @@ impl<P: SocketPoller, const THREADS: u32> Environment for TlsSockets<P, THREADS>
         Some(TlsPeer::new(line, config))
     }
 
-    fn connect_from(poller: &mut P, to: &Endpoint) -> Result<ConnId, SystemError> {
+    fn connect_from(poller: &mut S::P, to: &Endpoint) -> Result<ConnId, SystemError> {
         poller.connect(Target {
             peer: to,
             tls_host: Some("localhost"),
         })
     }
+
+    fn due(poller: &mut S::P) -> Vec<Due> {
+        S::due(poller)
+    }
 }
 
 /// A peer that uses TLS. Its handshake runs in a thread, because the poller runs in the one of the test.
-pub(crate) struct TlsPeer {
+#[derive(Debug)]
+pub struct TlsPeer {
     line: TcpStream,
     handshake: Option<JoinHandle<ClientConnection>>,
     tls: Option<ClientConnection>,
@@ -278,77 +284,4 @@ impl Peer for TlsPeer {
         // Closing a TCP socket without lingering sends a reset.
         socket::set_abort_on_close(self.line.as_fd()).unwrap();
     }
-}
-
-/// The machine must not learn of such a client, and the poller must not wait for it for ever.
-/// Opens connections that never finish their handshakes, and waits until the first one ends.
-fn an_unfinished_handshake_is_cut<P: SocketPoller>(
-    host: &Arc<TestHost>,
-    connections: usize,
-    connections_max: usize,
-) {
-    let mut poller = open::<P>(host);
-    poller.set_options(SocketOptions {
-        connections_max,
-        ..SocketOptions::default()
-    });
-    let (listen_socket, at) = tcp_listen_socket("127.0.0.1:0");
-    poller
-        .listen(ListenerId::tls_clients(0), listen_socket)
-        .unwrap();
-    let Endpoint::Ip(address) = at else {
-        panic!("a TCP listener has an IP address");
-    };
-    let mut client = TcpStream::connect(address).unwrap();
-    // The beginning of a handshake record.
-    client.write_all(&[0x16, 3, 1, 2]).unwrap();
-    client.set_nonblocking(true).unwrap();
-    let others = (1..connections).map(|_| TcpStream::connect(address).unwrap());
-    let _others: Vec<TcpStream> = others.collect();
-    let options = Some(Micros::from_secs(1));
-    let is_open = |client: &mut TcpStream| {
-        let got = client.read(&mut [0; 100]);
-        matches!(got, Err(error) if error.kind() == ErrorKind::WouldBlock)
-    };
-    while is_open(&mut client) {
-        poller.wait(options).unwrap();
-        assert!(poller.next().is_none());
-    }
-    let failures = host.failures.lock().unwrap();
-    let failures: Vec<String> = failures.iter().map(SystemError::to_string).collect();
-    assert_eq!(
-        failures,
-        [match connections_max {
-            usize::MAX => "the peer did not finish the TLS handshake in time",
-            _ => "the peer had not finished the TLS handshake when another client needed its place",
-        }]
-    );
-}
-
-#[test]
-fn unfinished_handshakes_are_cut_after_some_time() {
-    let host = TestHost::new(Micros::from_millis(20));
-    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 1, usize::MAX);
-}
-
-#[test]
-fn the_oldest_unfinished_handshake_is_cut_when_there_are_too_many() {
-    let mut host = TestHost::new(Micros::from_secs(100_000));
-    Arc::get_mut(&mut host).unwrap().handshakes_max = 2;
-    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 3, usize::MAX);
-}
-
-#[test]
-fn the_oldest_unfinished_handshake_gives_way_when_there_are_too_many_connections() {
-    let host = TestHost::new(Micros::from_secs(100_000));
-    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 3, 2);
-}
-
-#[test]
-#[ignore = "needs io_uring"]
-fn unfinished_handshakes_are_cut_over_io_uring_too() {
-    let host = TestHost::new(Micros::from_millis(20));
-    an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host, 1, usize::MAX);
-    let host = TestHost::new(Micros::from_secs(100_000));
-    an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host, 3, 2);
 }

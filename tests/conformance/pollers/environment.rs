@@ -1,5 +1,7 @@
 //! The environment of a poller test: real or simulated sockets.
 
+use dovetail_backends::poller::due::Due;
+use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::poller::{ListenSocket, Sockets};
 use dovetail_backends::sys::socket;
 use dovetail_base::{ConnId, ListenerId};
@@ -86,6 +88,10 @@ pub trait Environment {
     fn connect_from(poller: &mut Self::P, to: &Endpoint) -> Result<ConnId, SystemError> {
         poller.connect(Target::plain(to))
     }
+    /// The work that the next waits of this thread must do, according to the kernel. A case fails early if they do not.
+    fn due(_poller: &mut Self::P) -> Vec<Due> {
+        Vec::new()
+    }
 }
 
 /// A poller over the kernel's sockets. Each such poller implements this trait automatically.
@@ -104,7 +110,7 @@ impl<P: Switchable<ListenSocket = ListenSocket, Sockets = Sockets>> SocketPoller
 #[derive(Debug)]
 pub struct KernelSockets<P>(PhantomData<P>);
 
-impl<P: SocketPoller> Environment for KernelSockets<P> {
+impl<P: SystemPoller> Environment for KernelSockets<P> {
     type P = P;
     type Peer = SocketPeer;
 
@@ -123,20 +129,16 @@ impl<P: SocketPoller> Environment for KernelSockets<P> {
     fn connect(&mut self, to: &Endpoint) -> Option<SocketPeer> {
         SocketPeer::connect(to)
     }
-}
 
-/// Lets so many threads serve the connections all the time, including that of the event loop.
-pub(crate) fn with_threads(io_threads: u32) -> SocketOptions {
-    SocketOptions {
-        io_threads,
-        io_threads_always: true,
-        ..SocketOptions::default()
+    fn due(poller: &mut P) -> Vec<Due> {
+        poller.sockets().due().unwrap()
     }
 }
 
-/// Real sockets with threads over one of the pollers, which serve the connections all the time.
+/// Real sockets with threads over one of the pollers. `THREADS` includes that of the event loop. If there are others,
+/// they serve the connections all the time.
 #[derive(Debug)]
-pub(crate) struct ThreadedSockets<P, const THREADS: u32 = 4>(PhantomData<P>);
+pub struct ThreadedSockets<P, const THREADS: u32 = 4>(PhantomData<P>);
 
 impl<P: SocketPoller, const THREADS: u32> Environment for ThreadedSockets<P, THREADS> {
     type P = P;
@@ -154,7 +156,11 @@ impl<P: SocketPoller, const THREADS: u32> Environment for ThreadedSockets<P, THR
 
     fn configure(poller: &mut P) {
         assert!(P::LAYERS.threads);
-        poller.set_options(with_threads(THREADS));
+        poller.set_options(SocketOptions {
+            io_threads: THREADS,
+            io_threads_always: THREADS > 1,
+            ..SocketOptions::default()
+        });
     }
 
     fn listen(&mut self) -> (ListenSocket, Endpoint) {

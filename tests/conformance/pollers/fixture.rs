@@ -1,6 +1,7 @@
 //! Drives one poller step by step and checks the contract after every event.
 
 use crate::pollers::environment::{Environment, Peer, ReadResult};
+use crate::pollers::stalls::Stalls;
 use crate::wait::Wait;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
@@ -71,6 +72,8 @@ pub(crate) struct Fixture<S: Environment> {
     pub(crate) lingers: bool,
     /// The number of listeners so far.
     pub(crate) listeners: u32,
+    /// Notices work that the poller leaves undone.
+    pub(crate) stalls: Stalls,
 }
 
 impl<S: Environment> Fixture<S> {
@@ -94,6 +97,7 @@ impl<S: Environment> Fixture<S> {
             refusals: Vec::new(),
             lingers: false,
             listeners: 0,
+            stalls: Stalls::default(),
         }
     }
 
@@ -127,6 +131,7 @@ impl<S: Environment> Fixture<S> {
         let mut wait = Wait::until("`next` ends the iteration").in_steps(EVENTS_MAX);
         while let Some(event) = self.poller.next() {
             wait.step();
+            self.stalls.on_event(subject(&event));
             let conn = note(&mut self.connections, &mut self.order, event, &mut received);
             match conn {
                 RecordedEvent::Received(conn) => {
@@ -145,6 +150,7 @@ impl<S: Environment> Fixture<S> {
                 RecordedEvent::Finished(_) | RecordedEvent::Other => {}
             }
         }
+        self.stalls.on_iteration(|| S::due(&mut self.poller));
     }
 
     /// Runs turns until `is_so` returns true.
@@ -345,6 +351,22 @@ enum RecordedEvent {
     Other,
 }
 
+/// The connection that an event is about. `None` for an event of a listener or of the waker.
+const fn subject(event: &Event<'_>) -> Option<ConnId> {
+    match *event {
+        Event::Woken | Event::Accepted { .. } | Event::AcceptFailed { .. } => None,
+        Event::Connected { conn, .. }
+        | Event::Received { conn, .. }
+        | Event::Filling { conn }
+        | Event::Filled { conn, .. }
+        | Event::EndOfInput { conn }
+        | Event::Stalled { conn, .. }
+        | Event::Drained { conn }
+        | Event::OutputLost { conn }
+        | Event::Closed { conn, .. } => Some(conn),
+    }
+}
+
 /// Records an event and checks that the contract allows it.
 fn note(
     known: &mut BTreeMap<ConnId, ConnectionRecord>,
@@ -390,14 +412,7 @@ fn note(
             known.connected = Some(result);
             return RecordedEvent::Other;
         }
-        Event::Received { conn, .. }
-        | Event::Filling { conn }
-        | Event::Filled { conn, .. }
-        | Event::EndOfInput { conn }
-        | Event::Stalled { conn, .. }
-        | Event::Drained { conn }
-        | Event::OutputLost { conn }
-        | Event::Closed { conn, .. } => conn,
+        _ => subject(&event).expect("the others were dealt with above"),
     };
     let known = known.get_mut(&conn).expect("a known connection");
     note_known(known, conn, event, received)

@@ -1,14 +1,13 @@
 //! Cases that affect their whole process: descriptor limits, forks, thousands of sockets. Each one starts
 //! this test program again as a separate process that runs only this case.
 
-use crate::pollers::environment::{
-    Environment, KernelSockets, Peer, ReadResult, SocketPeer, SocketPoller,
-};
+use crate::pollers::environment::{Environment, KernelSockets, Peer, ReadResult, SocketPeer};
 use crate::pollers::fixture::Fixture;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
 use dovetail_backends::poller::select::Select;
+use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::sys::process::{self, Forked};
 use dovetail_backends::sys::{clock, select, socket};
 use dovetail_base::{ListenerId, Micros};
@@ -75,7 +74,7 @@ isolated! {
     io_uring_with_fallbacks: MinimalUring;
 }
 
-fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
+fn accepting_resumes_when_descriptors_are_free_again<P: SystemPoller>() {
     const WAITING: usize = 12;
     const ROOM: usize = 4;
     const ITERATIONS: usize = 300;
@@ -117,7 +116,7 @@ fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {
     });
 }
 
-fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
+fn thousands_of_clients_are_served_or_refused<P: SystemPoller>() {
     const CLIENTS: usize = 1500;
     const ABOVE: i32 = 4000;
     if process::raise_descriptor_limit(8000).unwrap() < 8000 {
@@ -168,7 +167,7 @@ fn thousands_of_clients_are_served_or_refused<P: SocketPoller>() {
     });
 }
 
-fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
+fn a_forked_child_does_not_keep_connections_open<P: SystemPoller>() {
     let (mut fixture, at) = Fixture::<KernelSockets<P>>::new();
     let (mut peer, conn) = fixture.client(&at);
     let (mut other, other_id) = fixture.client(&at);
@@ -205,7 +204,7 @@ fn a_forked_child_does_not_keep_connections_open<P: SocketPoller>() {
     });
 }
 
-fn unix_and_ipv6_clients_are_served<P: SocketPoller>() {
+fn unix_and_ipv6_clients_are_served<P: SystemPoller>() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("socket");
     let path = path.to_str().unwrap();

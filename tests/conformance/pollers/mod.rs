@@ -3,18 +3,21 @@
 #[doc(hidden)]
 pub mod cases;
 #[doc(hidden)]
+pub mod encrypted;
+#[doc(hidden)]
 pub mod environment;
 mod fixture;
+mod stalls;
 
 #[cfg(test)]
 mod batches;
 #[cfg(test)]
 mod built_in;
 #[cfg(test)]
-mod encrypted;
-#[cfg(test)]
 #[path = "../../../engine/seam/src/poller/example.rs"]
 mod example;
+#[cfg(test)]
+mod handshakes;
 #[cfg(test)]
 mod isolated;
 #[cfg(test)]

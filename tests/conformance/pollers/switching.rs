@@ -1,7 +1,7 @@
 //! Switches from every poller to every other one under traffic: no byte may be lost, repeated or reordered.
 
 use crate::pollers::cases::frames::Traffic;
-use crate::pollers::encrypted::TlsSockets;
+use crate::pollers::encrypted::{ThreadedTlsSockets, TlsSockets};
 use crate::pollers::environment::{
     Environment, KernelSockets, Peer, ReadResult, SocketPoller, ThreadedSockets,
 };
@@ -38,6 +38,7 @@ impl<A: MovableSockets> Fixture<A> {
             refusals: self.refusals,
             lingers: self.lingers,
             listeners: self.listeners,
+            stalls: self.stalls,
         }
     }
 }
@@ -316,12 +317,12 @@ fn refused<A: MovableSockets, B: MovableSockets>() {
 }
 
 macro_rules! pairs {
-    ($environment:ident, $($(#[$needs:meta])? $name:ident: $from:ty => $to:ty;)*) => { $(
+    ($old:ident => $new:ident, $($(#[$needs:meta])? $name:ident: $from:ty => $to:ty;)*) => { $(
         #[test]
         $(#[$needs])?
         fn $name() {
-            type From = $environment<$from>;
-            type To = $environment<$to>;
+            type From = $old<$from>;
+            type To = $new<$to>;
             connections_in_every_state_survive_a_switch::<From, To>();
             repeated_switches_lose_no_bytes::<From, To>();
             values_keep_their_order::<From, To>();
@@ -333,7 +334,7 @@ macro_rules! pairs {
 type Fallbacks = MinimalUring;
 
 pairs! {
-    KernelSockets,
+    KernelSockets => KernelSockets,
     from_epoll_to_epoll: Epoll => Epoll;
     from_epoll_to_poll: Epoll => Poll;
     from_epoll_to_select: Epoll => Select;
@@ -410,7 +411,7 @@ mod threads {
 }
 
 pairs! {
-    TlsSockets,
+    TlsSockets => TlsSockets,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_epoll_to_io_uring: Tls<Epoll> => Tls<IoUring>;
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -418,11 +419,23 @@ pairs! {
     encrypted_from_poll_to_select: Tls<Poll> => Tls<Select>;
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_select_to_poll: Tls<Select> => Tls<Poll>;
+}
+
+pairs! {
+    TlsSockets => ThreadedTlsSockets,
     encrypted_from_epoll_to_threads: Tls<Epoll> => Threads<Tls<Epoll>>;
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_io_uring_to_threads: Tls<IoUring> => Threads<Tls<IoUring>>;
+}
+
+pairs! {
+    ThreadedTlsSockets => TlsSockets,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_threads_to_epoll: Threads<Tls<Epoll>> => Tls<Epoll>;
+}
+
+pairs! {
+    ThreadedTlsSockets => ThreadedTlsSockets,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     encrypted_from_threads_to_threads: Threads<Tls<IoUring>> => Threads<Tls<Poll>>;
 }
@@ -474,6 +487,7 @@ mod simulated {
             refusals,
             lingers,
             listeners,
+            stalls,
         } = fixture;
         let sockets = poller.release();
         let mut poller = environment.open();
@@ -487,6 +501,7 @@ mod simulated {
             refusals,
             lingers,
             listeners,
+            stalls,
         };
         fixture.until_received(conn, b"while switching");
         assert!(

@@ -93,6 +93,10 @@ pub fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environmen
         fixture.run_idle_iterations();
         assert_eq!(fixture.woken, before, "there is no event without a wake");
         assert!(before <= 3 * 4000, "wakes are merged");
+        // If this wake is lost, the case fails early. The loss of the next one would block it.
+        waker.wake();
+        fixture.until("the wake is seen", |fixture| fixture.woken > before);
+        let before = fixture.woken;
         // A wake ends a wait without a timeout.
         waker.wake();
         let max_wait = None;
