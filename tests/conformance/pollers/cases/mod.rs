@@ -7,3 +7,4 @@ pub mod reading;
 pub mod scheduling;
 pub mod soak;
 pub mod streams;
+pub mod switches;

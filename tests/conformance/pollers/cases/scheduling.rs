@@ -121,6 +121,26 @@ pub fn more_clients_than_an_iteration_holds_are_served_in_turn<S: Environment>()
     }
 }
 
+/// A poller must remember the sockets that a full iteration has left, because the kernel may not report them again.
+pub fn a_backlog_of_input_and_output_ends_without_new_input<S: Environment>() {
+    let (mut fixture, mut all) = flooders::<S>(ITERATION_BYTES / CLIENT_BYTES + 4);
+    let burst = pattern(1, 2 * CLIENT_BYTES);
+    let reply = pattern(2, 8 * CATCH_UP_BYTES);
+    fixture.send(all[0].conn, &reply);
+
+    let mut got = Vec::new();
+    fixture.until("all bursts and the reply have arrived", |fixture| {
+        for flooder in &mut all {
+            flooder.in_flight += flooder.peer.write(&burst[flooder.in_flight..]);
+        }
+        while matches!(all[0].peer.read(&mut got), ReadResult::Bytes(_)) {}
+
+        let has_arrived = |flooder: &Flooder<S>| fixture.received(flooder.conn) == burst;
+        got.len() >= reply.len() && all.iter().all(has_arrived)
+    });
+    assert!(got == reply, "the reply is whole");
+}
+
 pub fn a_listener_accepts_one_share_in_an_iteration<S: Environment>() {
     let share = SocketOptions::default().accepts_per_iteration as usize;
     let (mut fixture, at) = Fixture::<S>::new();
