@@ -29,6 +29,7 @@ workspace = ".dovetail"
 
 [dependencies]
 dovetail-bench.workspace = true
+rustix.workspace = true
 
 [dev-dependencies]
 dovetail-conformance.workspace = true

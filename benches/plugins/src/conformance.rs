@@ -14,4 +14,8 @@ dovetail_conformance::persistence!(grouped: group_commit::ENTRY => snapshots, lo
 dovetail_conformance::cold_store!(slots: cold::STORE => values, scans, files, no_child, no_checkpoints);
 dovetail_conformance::compressor!(prefix: compressor::ENTRY);
 dovetail_conformance::poller!(spinning: Readiness<poller::Spinning>);
+#[cfg(target_os = "linux")]
+dovetail_conformance::poller!(edge: Readiness<crate::edge::Edge> => layers);
+#[cfg(target_os = "linux")]
+dovetail_conformance::poller!(one_shot: Readiness<crate::one_shot::OneShot> => layers);
 dovetail_conformance::disk!(remote: disk::ENTRY);

@@ -1,6 +1,7 @@
 //! A backend for each seam, compared with those of Dovetail. Change one, or add yours, and run one of these lines:
 //!
 //!     cargo run --release -- pollers
+//!     cargo run --release -- pollers poller=epoll,edge,one-shot load=busy
 //!     cargo run --release -- persistence
 //!     cargo run --release -- persistence persistence=group-commit-always window=0,200,1000
 //!     cargo run --release -- eviction
@@ -25,9 +26,13 @@ mod compressor;
 #[cfg(test)]
 mod conformance;
 mod disk;
+#[cfg(target_os = "linux")]
+mod edge;
 mod group_commit;
 mod index;
 mod link;
+#[cfg(target_os = "linux")]
+mod one_shot;
 mod persistence;
 mod policy;
 mod poller;
@@ -50,5 +55,9 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_cold_store(cold::STORE)?
         .with_compressor(compressor::ENTRY)?
         .with_index(&index::SIGNS)?;
+    #[cfg(target_os = "linux")]
+    let backends = backends
+        .with_poller(PollerEntry::of::<Readiness<edge::Edge>>())?
+        .with_poller(PollerEntry::of::<Readiness<one_shot::OneShot>>())?;
     Ok(dovetail_bench::main_with(backends))
 }

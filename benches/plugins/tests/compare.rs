@@ -46,6 +46,26 @@ fn plugin_poller_serves_clients_beside_epoll() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn command_of_the_poller_tutorial_exports_a_figure() {
+    let page = include_str!("../../../docs/writing-a-poller.md");
+    let command = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("cargo run --release -- "))
+        .find(|command| command.contains("--export paper"))
+        .expect("the page has the command");
+
+    let folder = folder("edge");
+    let record = compare(&folder, command, &["seconds=0.05", "cores=free"]).unwrap();
+    let pollers = ["dovetail-epoll", "dovetail-edge", "dovetail-one-shot"];
+    assert_measured(&record, &pollers);
+
+    let figure = page.split('`').find(|word| word.ends_with(".svg")).unwrap();
+    let figure = read(&folder, figure);
+    assert!(figure.contains("edge") && figure.contains("one-shot"));
+}
+
+#[test]
 fn plugin_persistence_and_link_get_the_writes() {
     let folder = folder("writes");
     let params = "requests server=dovetail workload=set persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";

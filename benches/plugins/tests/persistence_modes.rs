@@ -119,6 +119,8 @@ fn swept_trip_reaches_the_disk_of_the_tutorial() {
 #[test]
 fn tutorials_show_the_code_that_is_tested() {
     let sources = [
+        include_str!("../src/edge.rs"),
+        include_str!("../src/one_shot.rs"),
         include_str!("../src/group_commit.rs"),
         include_str!("../src/disk.rs"),
         include_str!("../src/link.rs"),
@@ -128,6 +130,7 @@ fn tutorials_show_the_code_that_is_tested() {
     ]
     .concat();
     for page in [
+        include_str!("../../../docs/writing-a-poller.md"),
         include_str!("../../../docs/writing-a-log.md"),
         include_str!("../../../docs/writing-a-disk.md"),
         include_str!("../../../docs/writing-a-link.md"),
