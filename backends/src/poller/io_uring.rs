@@ -1,10 +1,13 @@
 //! The poller over io_uring(7): multishot requests, and one system call per iteration.
 //!
+//! A [`RingSource`] sets the ring up and builds the sends. With [`Source`], this is the poller `io_uring`.
+//!
 //! Shape: each connection has a multishot receive into a small shared pool of buffers, and each listener an
 //! accept request. Replies are submitted together with the next wait, as try-sends: they complete only if the kernel
-//! could not send everything at once. The rest is sent as with epoll, whenever the ring reports room in the socket.
+//! could not send everything at once, unless the source has them reported. The rest is sent as with epoll, whenever the
+//! ring reports room in the socket.
 //! The kernel reads ahead, so input beyond a connection's share is buffered; see `receiving`.
-//! Invariants: nothing is sent on a connection while its try-send is queued. A connection never has a receive into the pool
+//! Invariants: nothing is sent on a connection until its try-send has ended. A connection never has a receive into the pool
 //! and one into the engine's buffer at the same time. The `Closed` event of a connection waits until the ring
 //! has no request for it: otherwise a request could hit a new client with the same descriptor number.
 //! Cost: one system call per iteration, none per message, and one more per large value.
@@ -18,13 +21,15 @@ use super::ListenSocket;
 use super::input::Input;
 use super::sockets::{AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
-use crate::sys::ring::{Completion, FinishedSend, Lease, Outcome, Ring, features};
+use crate::sys::ring::{Completion, FinishedSend, Lease, Outcome, Queued, Ring, features};
+use crate::sys::ring_source::{Minimal, RingSource, Source};
 use crate::sys::{process, socket};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::poller::{
-    Close, Event, OpenOptions, Poller, PollerStats, Reading, RingFeatures, Share, SocketOptions,
-    Switchable, SystemError, Target, Wake,
+    Close, Event, OpenOptions, Poller, PollerStats, Reading, Share, SocketOptions, Switchable,
+    SystemError, Target, Wake,
 };
 use listeners::listener_token;
 use std::collections::VecDeque;
@@ -43,16 +48,25 @@ const DIRECT_BYTES: usize = 8 * 1024;
 const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
 /// Marks the token of an `io_uring` request that waits until a socket is writable.
 const WRITABLE_FLAG: u64 = 1 << 60;
+/// The errors of a try-send after which the poller sends the reply itself. The last three refuse a zero-copy send.
+const RETRIED: [i32; 6] = [
+    libc::EAGAIN,
+    libc::EINTR,
+    libc::ECANCELED,
+    libc::EOPNOTSUPP,
+    libc::ENOBUFS,
+    libc::ENOMEM,
+];
 
 /// The `io_uring` poller, using all features that the kernel has.
-pub type IoUring = Uring<false>;
+pub type IoUring = Uring<Source>;
 /// The `io_uring` poller with only the features of the oldest supported kernel. Tests use it to run the fallbacks.
-pub type MinimalUring = Uring<true>;
+pub type MinimalUring = Uring<Minimal>;
 
-/// The `io_uring` poller. With `MINIMAL`, it uses no optional feature of the kernel.
+/// A poller on top of a [`RingSource`].
 #[derive(Debug)]
-pub struct Uring<const MINIMAL: bool> {
-    ring: Ring,
+pub struct Uring<S: RingSource> {
+    ring: Ring<S>,
     sockets: Sockets,
     done: VecDeque<Completion>,
     /// How many entries of `done` belong to the current round, which may take several iterations. Receives restart only
@@ -88,7 +102,7 @@ enum Processed {
     Bytes(ConnId, Lease),
 }
 
-impl<const MINIMAL: bool> Uring<MINIMAL> {
+impl<S: RingSource> Uring<S> {
     fn give_back(&mut self) {
         if let Some(lease) = self.lease.take() {
             self.ring.give_back(lease);
@@ -108,12 +122,12 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Sends queued replies, unless the socket is known to be full.
+    /// Sends queued replies, unless the socket is known to be full, or an earlier reply is on its way to it.
     fn flush(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        if conn.requests.awaits_writable || self.is_releasing {
+        if conn.requests.awaits_writable || conn.requests.is_sending || self.is_releasing {
             return;
         }
         debug_assert_ne!(
@@ -168,10 +182,14 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
 
         let requests = &conn.requests;
+        let has_requests = requests.is_receiving
+            || requests.is_filling
+            || requests.is_sending
+            || requests.awaits_writable;
         if requests.batch == batch {
             // A non-blocking send in this batch still uses the descriptor: check again after the batch.
             self.after_batch.push(id);
-        } else if !requests.is_receiving && !requests.is_filling && !requests.awaits_writable {
+        } else if !has_requests {
             conn.requests.is_end_reported = true;
             let event = conn.last_event(conn.requests.was_connecting);
             self.sockets.report(event);
@@ -192,11 +210,12 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Ends the gracefully closing connections that have no unsent replies.
+    /// Ends the gracefully closing connections that have no unsent replies. [`Self::on_sent`] brings back those whose last
+    /// reply is still on its way.
     fn finish_closing(&mut self) {
         for id in std::mem::take(&mut self.closing) {
             let conn = self.sockets.table.get(id);
-            if conn.is_some_and(Conn::can_finish_closing) {
+            if conn.is_some_and(|conn| conn.can_finish_closing() && !conn.requests.is_sending) {
                 self.end_connection(id);
             }
         }
@@ -230,24 +249,31 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         Ok(())
     }
 
-    /// Processes a try-send that has left bytes unsent.
+    /// Processes the result of a reported send, or a silent one that has left bytes unsent.
     fn on_sent(&mut self, finished: FinishedSend) {
         let id = ConnId::from_bits(finished.token);
-        let conn = self.sockets.table.get_mut(id);
-        let Some(conn) = conn.filter(|conn| conn.phase != Phase::Ended) else {
+        let Some(conn) = self.sockets.table.get_mut(id) else {
             return self.ring.recycle(finished.reply);
         };
 
-        match finished.errno {
-            None | Some(libc::EAGAIN | libc::EINTR | libc::ECANCELED) => {
-                conn.output.push_front(finished.reply, finished.sent)
+        // Further replies and the end of the connection wait for a reported send.
+        if std::mem::take(&mut conn.requests.is_sending) {
+            if conn.phase == Phase::Closing {
+                self.closing.push(id);
             }
-            Some(errno) => {
-                self.ring.recycle(finished.reply);
-                return self.on_send_failed(id, SystemError::new("send", errno));
+            if conn.phase == Phase::Ended || conn.unsent() > 0 {
+                self.after_batch.push(id);
             }
         }
+        if conn.phase == Phase::Ended || finished.reply.is_empty() {
+            return self.ring.recycle(finished.reply);
+        }
 
+        if let Some(errno) = finished.errno.filter(|errno| !RETRIED.contains(errno)) {
+            self.ring.recycle(finished.reply);
+            return self.on_send_failed(id, SystemError::new("send", errno));
+        }
+        conn.output.push_front(finished.reply, finished.sent);
         let progress = match conn.unsent() {
             0 => Event::Drained { conn: id },
             unsent => Event::Stalled { conn: id, unsent },
@@ -344,22 +370,16 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
     }
 }
 
-impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
-    const NAME: &'static str = "io_uring";
+impl<S: RingSource> Switchable for Uring<S> {
+    const NAME: &'static str = S::NAME;
     type Sockets = Sockets;
 
     fn open(options: OpenOptions) -> Result<Self, SystemError> {
         // Let the kernel fire this thread's timers at most 1 nanosecond late.
         process::set_timer_slack(1);
-        let supported = features()?;
-        // Tests set `MINIMAL` to run the fallbacks for old kernels.
-        let wanted = if MINIMAL {
-            RingFeatures::MINIMUM
-        } else {
-            supported.and(options.ring)
-        };
+        let ring = features()?.and(options.ring).and(S::FEATURES);
         Ok(Self {
-            ring: Ring::open(wanted)?,
+            ring: Ring::open(OpenOptions { ring, ..options })?,
             sockets: Sockets::new()?,
             done: VecDeque::new(),
             round_left: 0,
@@ -418,7 +438,7 @@ impl<const MINIMAL: bool> Switchable for Uring<MINIMAL> {
     }
 }
 
-impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
+impl<S: RingSource> Poller for Uring<S> {
     type ListenSocket = ListenSocket;
 
     fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
@@ -480,13 +500,14 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             // An I/O thread sleeps without a timeout, and would keep the buffers of its last burst for ever.
             timeout = Some(IDLE_AFTER);
         }
+        let completions = self.ring.calls().cqes;
         self.submit_and_wait(timeout)?;
         if begins_round {
             self.round_left = self.done.len();
         }
 
-        // A poller has no clock. But a sleep that ends without an event shows that the server has time to spare.
-        if self.done.is_empty() && self.sockets.pending.is_empty() && timeout != Some(Micros(0)) {
+        // A poller has no clock. But a sleep that ends without a completion shows that the server has time to spare.
+        if self.ring.calls().cqes == completions && timeout != Some(Micros(0)) {
             self.ring.free_unused_buffers();
         }
         Ok(())
@@ -540,19 +561,20 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::EndOfInput | Phase::Closing
-                if conn.unsent() == 0 && !reply.is_empty() =>
+                if conn.unsent() == 0 && !conn.requests.is_sending && !reply.is_empty() =>
             {
                 if conn.requests.batch == self.batch {
                     // A socket may have only one non-blocking send in a batch, so this reply waits for the next.
                     conn.output.push(reply, 0);
-                    self.after_batch.push(id);
-                } else if self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {
-                    conn.requests.batch = self.batch;
-                } else {
-                    match conn.send_first(reply, self.ring.calls_mut()) {
+                    return self.after_batch.push(id);
+                }
+                match self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {
+                    Queued::Silent => conn.requests.batch = self.batch,
+                    Queued::Reported => conn.requests.is_sending = true,
+                    Queued::No => match conn.send_first(reply, self.ring.calls_mut()) {
                         Ok(()) => self.watch_writable(id),
                         Err(fault) => self.on_send_failed(id, fault),
-                    }
+                    },
                 }
             }
             _ => conn.output.push(reply, 0),
@@ -612,11 +634,20 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     fn stats(&self) -> PollerStats<'_> {
         self.ring.calls().into()
     }
+
+    fn report_counters(&self, counters: &mut Counters) {
+        self.ring.source().report_counters(counters);
+    }
 }
 
-impl<const MINIMAL: bool> SystemPoller for Uring<MINIMAL> {
+impl<S: RingSource> SystemPoller for Uring<S> {
     fn sockets(&mut self) -> &mut Sockets {
         &mut self.sockets
+    }
+
+    fn is_sending(&self, id: ConnId) -> bool {
+        let conn = self.sockets.table.get(id);
+        conn.is_some_and(|conn| conn.requests.is_sending)
     }
 
     fn resume(&mut self, id: ConnId) {

@@ -641,6 +641,8 @@ pub(super) struct RingRequests {
     pub(super) awaits_writable: bool,
     /// The number of the last submission batch that had a non-blocking send (try-send) for this connection.
     pub(super) batch: u64,
+    /// A reported send has no result yet, whichever batch it was in.
+    pub(super) is_sending: bool,
     /// Set if the connection ended while connecting. Its last event is then `Connected`, not `Closed`.
     pub(super) was_connecting: bool,
     /// The final event of the connection has been queued.

@@ -72,6 +72,10 @@ pub trait SystemPoller: Switchable<ListenSocket = ListenSocket, Sockets = Socket
     fn sockets(&mut self) -> &mut Sockets;
     /// Starts serving a connection that the caller has just added to this poller's table.
     fn resume(&mut self, conn: ConnId);
+    /// Whether the kernel has still not tried to send a reply that was passed to `send` before the last wait.
+    fn is_sending(&self, _conn: ConnId) -> bool {
+        false
+    }
     /// The TLS state of all connections. `None` unless this poller is the TLS layer.
     fn encryption(&mut self) -> Option<&mut TlsState> {
         None

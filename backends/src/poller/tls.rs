@@ -262,6 +262,10 @@ impl<P: SystemPoller> Poller for Tls<P> {
     fn wait(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
         // These are the connections whose last output the wrapped poller has tried to send by now.
         for conn in self.state.take_tried() {
+            if self.below.is_sending(conn) {
+                self.state.transmitted.push(conn);
+                continue;
+            }
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
             if self.below.unsent(conn) == 0
                 && self.state.sessions.get(conn).is_some()

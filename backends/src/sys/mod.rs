@@ -39,6 +39,8 @@ pub mod poll;
 mod portable;
 pub mod process;
 pub mod ready;
+#[cfg(target_os = "linux")]
+pub mod ring_source;
 pub mod select;
 pub mod signal;
 pub mod socket;

@@ -2,6 +2,7 @@
 
 use super::{NO_CONN_SLOT, Uring};
 use crate::sys::ring::{Completion, Outcome};
+use crate::sys::ring_source::RingSource;
 use crate::sys::{Fd, is_out_of_resources, socket};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::SystemError;
@@ -16,7 +17,7 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
     .to_bits()
 }
 
-impl<const MINIMAL: bool> Uring<MINIMAL> {
+impl<S: RingSource> Uring<S> {
     /// Processes a completion of a listener: a new client, or a failure. Unless it `has_more`, the listener needs a
     /// new request.
     pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {

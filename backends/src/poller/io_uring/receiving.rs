@@ -9,6 +9,7 @@ use super::{DIRECT_BYTES, Processed, Uring};
 use crate::poller::input::Input;
 use crate::poller::sockets::{BUSY_RECEIVES, Phase, SMALL_RECEIVE_BYTES};
 use crate::sys::ring::{Filled, Lease, Shots};
+use crate::sys::ring_source::RingSource;
 use crate::sys::{is_interrupted, is_over, socket, would_block};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Event, ITERATION_BYTES, Reading, Share, SystemError};
@@ -24,7 +25,7 @@ fn may_read_ahead() -> bool {
     Input::all_read_ahead() <= READ_AHEAD_BYTES_MAX
 }
 
-impl<const MINIMAL: bool> Uring<MINIMAL> {
+impl<S: RingSource> Uring<S> {
     /// Starts the next receive request of a connection, unless one is active.
     pub(super) fn receive(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {

@@ -1,15 +1,20 @@
 //! The memory of requests in flight, and the decoding of their completions.
 
 use super::pool::{Lease, Pool};
-use super::{ACCEPT, CANCELLATION, HELD, TRY_SEND};
+use super::reported::ReportedSends;
+use super::slots::Slots;
+use super::{ACCEPT, CANCELLATION, HELD, REPORTED, TRY_SEND};
 use crate::sys::Fd;
-use dovetail_resp::ReplyBuf;
+use crate::sys::ring_source::RingSource;
+use dovetail_resp::{ReplyBuf, SpareBuffers};
 use io_uring::cqueue;
 use std::io::IoSlice;
 use std::os::fd::FromRawFd as _;
 
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
+/// Reply buffers larger than this are freed instead of reused.
+const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
 
 /// A decoded entry of the completion queue: the kernel's result for one request.
 #[derive(Debug)]
@@ -35,14 +40,14 @@ pub(crate) enum Outcome {
     Filled(Box<Filled>),
 }
 
-/// A try-send that could not send everything. It returns the reply to the caller.
+/// The result of a reported send, or of a silent one that could not send everything.
 #[derive(Debug)]
 pub(crate) struct FinishedSend {
     /// The token of the request.
     pub(crate) token: u64,
-    /// The reply.
+    /// The reply. It is empty if all of it was sent.
     pub(crate) reply: ReplyBuf,
-    /// Bytes of the reply that were sent.
+    /// How many bytes of `reply` were sent.
     pub(crate) sent: usize,
     /// The error number, if the send failed.
     pub(crate) errno: Option<i32>,
@@ -65,17 +70,24 @@ pub(super) struct Header {
     pieces: Vec<libc::iovec>,
 }
 
+// SAFETY: the pointers lead to the header's own vector and to the reply, which moves to another thread with it.
+unsafe impl Send for Header {}
+
 impl Header {
     /// Returns the pointer to the message header, to pass to the kernel.
     pub(super) fn message(&self) -> *const libc::msghdr {
         &raw const self.message
     }
 
-    /// Builds the header that sends `reply`. Also returns how many bytes the header covers.
-    pub(super) fn new(reply: &ReplyBuf) -> (Box<Self>, usize) {
+    /// Builds the header that sends `reply`, unless that has too many pieces.
+    pub(super) fn new(reply: &ReplyBuf) -> Option<Box<Self>> {
         let mut slices = [IoSlice::new(&[]); PIECES];
         let used = reply.slices(0, &mut slices);
-        let described = slices[..used].iter().map(|slice| slice.len()).sum();
+        let described: usize = slices[..used].iter().map(|slice| slice.len()).sum();
+        if described != reply.len() {
+            return None;
+        }
+
         let pieces = slices[..used]
             .iter()
             .map(|slice| libc::iovec {
@@ -92,11 +104,11 @@ impl Header {
         header.message.msg_iovlen = u16::try_from(header.pieces.len())
             .unwrap_or(u16::MAX)
             .into();
-        (header, described)
+        Some(header)
     }
 }
 
-/// A non-blocking send in the current submission batch, with the memory that the kernel reads for it.
+/// A non-blocking send, with the memory that the kernel reads for it.
 pub(super) struct TrySend {
     pub(super) token: u64,
     pub(super) reply: ReplyBuf,
@@ -111,44 +123,45 @@ pub(super) struct HeldFill {
 }
 
 /// All memory that the kernel may read or write, and the number of requests that use it.
-pub(super) struct InFlight {
+pub(super) struct InFlight<S> {
     pub(super) pool: Pool,
+    /// The silent sends of the current batch.
     pub(super) try_sends: Vec<TrySend>,
-    held: Vec<Option<HeldFill>>,
-    free: Vec<u32>,
-    /// Number of requests whose last completion is still to come.
+    pub(super) reported: ReportedSends<S>,
+    pub(super) held: Slots<HeldFill>,
+    /// The buffers of replies that the kernel has released.
+    pub(super) spare: SpareBuffers,
+    /// Number of requests whose last completion is still to come, unless that is a notification.
     pub(super) requests_in_flight: usize,
 }
 
-impl InFlight {
-    pub(super) fn new(pool: Pool) -> Self {
-        let try_sends = Vec::new();
-        let held = Vec::new();
-        let free = Vec::new();
+impl<S: RingSource> InFlight<S> {
+    pub(super) fn new(pool: Pool, source: S) -> Self {
         Self {
             pool,
-            try_sends,
-            held,
-            free,
+            try_sends: Vec::new(),
+            reported: ReportedSends::new(source),
+            held: Slots::new(),
+            spare: SpareBuffers::default(),
             requests_in_flight: 0,
         }
     }
 
-    /// Keeps memory until its request completes; returns its index.
-    pub(super) fn hold(&mut self, held: HeldFill) -> u32 {
-        if let Some(at) = self.free.pop() {
-            self.held[at as usize] = Some(held);
-            return at;
+    /// Keeps the buffer of a sent reply for reuse.
+    pub(super) fn recycle(&mut self, mut reply: ReplyBuf) {
+        reply.clear(REPLY_KEPT_BYTES_MAX);
+        if self.spare.has_room() && reply.capacity() > 0 {
+            self.spare.put(reply);
         }
-        self.held.push(Some(held));
-        u32::try_from(self.held.len() - 1).expect("requests are counted with 32 bits")
     }
 
     /// The indexes of the memory that requests with this token use.
     pub(super) fn held_for(&self, token: u64) -> Vec<u32> {
-        let has_token =
-            |at: &u32| matches!(&self.held[*at as usize], Some(held) if held.token == token);
-        (0..).take(self.held.len()).filter(has_token).collect()
+        self.held
+            .iter()
+            .filter(|(_, held)| held.token == token)
+            .map(|(at, _)| at)
+            .collect()
     }
 
     /// Decodes a completion. Sends go to `sent`; cancellations are ignored.
@@ -168,7 +181,7 @@ impl InFlight {
             return None;
         }
         if data & TRY_SEND != 0 {
-            sent.push(self.incomplete_try_send(data & !TRY_SEND, result));
+            sent.extend(self.complete_send(entry));
             return None;
         }
 
@@ -203,6 +216,22 @@ impl InFlight {
         })
     }
 
+    /// Processes a completion of a send. Returns its result, unless the completion is a notification.
+    #[inline(never)]
+    fn complete_send(&mut self, entry: &cqueue::Entry) -> Option<FinishedSend> {
+        let data = entry.user_data();
+        if data & REPORTED != REPORTED {
+            return Some(self.incomplete_try_send(data & !TRY_SEND, entry.result()));
+        }
+
+        let (finished, released) = self.reported.complete(entry);
+        self.requests_in_flight -= usize::from(finished.is_some());
+        if let Some(reply) = released {
+            self.recycle(reply);
+        }
+        finished
+    }
+
     #[cold]
     fn incomplete_try_send(&mut self, at: u64, result: i32) -> FinishedSend {
         let at = usize::try_from(at).expect("a batch is a vector");
@@ -220,10 +249,7 @@ impl InFlight {
     /// Processes the completion of a receive into the buffer of a large value, and frees its `slot`.
     fn complete_fill(&mut self, slot: u64, result: i32) -> Completion {
         let place = u32::try_from(slot).expect("places are counted with 32 bits");
-        let held = self.held[place as usize].take();
-        let HeldFill { token, mut buffer } =
-            held.expect("a request that holds memory completes once");
-        self.free.push(place);
+        let HeldFill { token, mut buffer } = self.held.remove(place);
 
         let (got, errno) = split_result(result);
         assert!(
@@ -241,7 +267,7 @@ impl InFlight {
 }
 
 /// Splits a result code of the kernel into a length and an error number.
-fn split_result(result: i32) -> (usize, Option<i32>) {
+pub(super) fn split_result(result: i32) -> (usize, Option<i32>) {
     (
         usize::try_from(result).unwrap_or(0),
         (result < 0).then(|| -result),

@@ -3,23 +3,27 @@
 //! Shape: the submission queue and the completion queue; a pool of buffers to receive into; replies of the
 //! current batch; buffers that the kernel fills. Memory that the kernel may read or
 //! write is owned here until the completion of its request was read. That makes the functions safe.
-//! Invariants: `in_flight` counts the requests whose last completion is still to come. A try-send is finished
-//! once its batch was submitted and all completions were read.
+//! A [`RingSource`] sets the ring up, and builds the sends. Its contract is part of every argument for safety here.
+//! Invariants: `in_flight` counts the requests whose last completion is still to come, apart from notifications. A silent
+//! send is finished once its batch was submitted and all completions were read.
 //! Errors: queuing a request fails only if the ring is broken. The ring remembers that, and [`Ring::check`] returns it.
 //! Units: a token is a number of the caller, below 2^61, which comes back with the completion.
 
 mod in_flight;
 mod pool;
 mod probe;
+mod reported;
+mod slots;
 
 pub(crate) use in_flight::{Completion, Filled, FinishedSend, Outcome};
 pub(crate) use pool::Lease;
 pub(crate) use probe::features;
 
+use crate::sys::ring_source::{Content, Outgoing, RingSource, Submission};
 use crate::sys::{last_error, system_error, timespec};
 use dovetail_base::Micros;
-use dovetail_resp::{ReplyBuf, SpareBuffers};
-use dovetail_seam::poller::{CallCounts, RingFeatures, SystemError};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::poller::{CallCounts, OpenOptions, RingFeatures, SystemError};
 use in_flight::{Header, HeldFill, InFlight, TrySend};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;
@@ -29,22 +33,18 @@ use std::collections::VecDeque;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 
-/// Entries of the submission queue. When it is full, it is submitted before the wait.
-const SUBMISSIONS: u32 = 512;
-/// Entries of the completion queue. The kernel keeps completions that do not fit.
-const COMPLETIONS: u32 = 16 * 1024;
 /// A wait stops collecting ready requests when it has this many completions. The next wait gets the others.
 const BATCH: usize = 1024;
 /// The maximum number of bytes of one send or receive.
 const TRANSFER_MAX: usize = 1 << 30;
-/// Reply buffers larger than this are freed instead of reused.
-const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
 /// The buffer group id of the pool.
 const GROUP: u16 = 0;
-/// Flag in the user data of try-sends, whose memory is in `try_sends`.
+/// Flag in the user data of sends. Alone, it marks a silent one, whose memory is in `try_sends`.
 const TRY_SEND: u64 = 1 << 62;
 /// Flag in the user data of requests whose memory is in `held`.
 const HELD: u64 = 1 << 63;
+/// The flags in the user data of reported sends.
+const REPORTED: u64 = TRY_SEND | HELD;
 /// Flag in the user data of accept requests.
 const ACCEPT: u64 = 1 << 61;
 /// The user data of cancellations; their results are ignored.
@@ -59,22 +59,34 @@ pub(crate) enum Shots {
     Multi,
 }
 
+/// What [`Ring::try_send`] has done with a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Queued {
+    /// Nothing. The caller must send it.
+    No,
+    /// The send ends with its batch. There is a [`FinishedSend`] only if the kernel could not send everything.
+    Silent,
+    /// The send ends with a [`FinishedSend`], perhaps after further batches.
+    Reported,
+}
+
 /// A ring with the memory of its requests.
-pub(crate) struct Ring {
+pub(crate) struct Ring<S: RingSource> {
     ring: ManuallyDrop<IoUring>,
-    in_flight: ManuallyDrop<InFlight>,
+    in_flight: ManuallyDrop<InFlight<S>>,
     features: RingFeatures,
+    /// Whether a thread of the kernel takes the requests from the queue (`SQPOLL`). It may do so at any time.
+    has_kernel_thread: bool,
     /// The index under which this thread has registered the ring, if the kernel supports that.
     registered: Option<RawFd>,
     /// Flags of every wait.
     wait_flags: EnterFlags,
-    spare: SpareBuffers,
     calls: CallCounts,
     /// The first error while a request was queued.
     failure: Option<SystemError>,
 }
 
-impl std::fmt::Debug for Ring {
+impl<S: RingSource> std::fmt::Debug for Ring<S> {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "Ring({} in flight)", self.requests_in_flight())
     }
@@ -97,40 +109,13 @@ struct Registration {
     data: u64,
 }
 
-/// Creates a ring with the best flags that the kernel supports. Returns whether task work is deferred.
-fn set_up(is_deferred: bool) -> Result<(IoUring, bool), SystemError> {
-    let with = |deferred: bool, modern: bool| {
-        let mut builder = IoUring::builder();
-        builder.dontfork().setup_clamp().setup_cqsize(COMPLETIONS);
-        if deferred {
-            builder.setup_single_issuer().setup_defer_taskrun();
-            builder.setup_taskrun_flag();
-        } else if modern {
-            builder.setup_coop_taskrun();
-        }
-        if modern {
-            builder.setup_submit_all();
-        }
-        builder.build(SUBMISSIONS)
-    };
-
-    // Older kernels refuse newer flags, so try with fewer and fewer.
-    if is_deferred && let Ok(ring) = with(true, true) {
-        return Ok((ring, true));
-    }
-    with(false, true)
-        .or_else(|_| with(false, false))
-        .map(|ring| (ring, false))
-        .map_err(|error| system_error("io_uring_setup", &error))
-}
-
-impl Ring {
-    /// Opens a ring that uses no features beyond `wanted`.
+impl<S: RingSource> Ring<S> {
+    /// Opens a ring that uses no features beyond [`OpenOptions::ring`].
     ///
     /// # Errors
-    /// When the kernel has no io_uring, forbids it, or does not support provided buffer rings.
-    pub(crate) fn open(wanted: RingFeatures) -> Result<Self, SystemError> {
-        let (ring, is_deferred) = set_up(wanted.is_deferred)?;
+    /// When the source fails, or the kernel does not support provided buffer rings.
+    pub(crate) fn open(options: OpenOptions) -> Result<Self, SystemError> {
+        let (source, ring) = S::open(options)?;
         let parameters = ring.params();
         if !parameters.is_feature_nodrop() || !parameters.is_feature_ext_arg() {
             return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
@@ -138,15 +123,12 @@ impl Ring {
 
         let pool = Self::open_pool(&ring)?;
         let mut this = Self {
+            has_kernel_thread: parameters.is_setup_sqpoll(),
             ring: ManuallyDrop::new(ring),
-            in_flight: ManuallyDrop::new(InFlight::new(pool)),
-            features: RingFeatures {
-                is_deferred,
-                ..wanted
-            },
+            in_flight: ManuallyDrop::new(InFlight::new(pool, source)),
+            features: options.ring,
             registered: None,
             wait_flags: EnterFlags::GETEVENTS | EnterFlags::EXT_ARG,
-            spare: SpareBuffers::default(),
             calls: CallCounts::default(),
             failure: None,
         };
@@ -158,7 +140,7 @@ impl Ring {
         let pool = Pool::new()?;
         let at = pool.address();
         let submitter = ring.submitter();
-        // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
+        // SAFETY: the pool starts with a ring of that many entries and outlives all receives of the ring that
         // it is registered with: `Ring` drops it last.
         let done = unsafe { submitter.register_buf_ring_with_flags(at, pool::BUFFERS, GROUP, 0) };
         done.map_err(|error| system_error("io_uring_register", &error))?;
@@ -204,6 +186,11 @@ impl Ring {
         (changed == 1).then_some(argument.offset)
     }
 
+    /// The source that has set the ring up.
+    pub(crate) fn source(&self) -> &S {
+        &self.in_flight.reported.source
+    }
+
     /// Counters of system calls, submissions and completions.
     pub(crate) fn calls(&self) -> CallCounts {
         self.calls
@@ -219,7 +206,7 @@ impl Ring {
         self.calls.syscalls += 1;
     }
 
-    /// Number of requests whose last completion is still to come.
+    /// Number of requests whose last completion is still to come, unless that is a notification.
     pub(crate) fn requests_in_flight(&self) -> usize {
         self.in_flight.requests_in_flight
     }
@@ -313,7 +300,7 @@ impl Ring {
     /// Cancels the request of [`Self::accept`] with this token, and submits all queued requests at once.
     pub(crate) fn cancel_accept(&mut self, token: u64) {
         let pushed = self.cancel_by(CancelBuilder::user_data(ACCEPT | token));
-        let submitted = pushed.and_then(|()| self.submit());
+        let submitted = pushed.and_then(|()| self.submit_all());
         self.record_failure(submitted);
     }
 
@@ -330,54 +317,74 @@ impl Ring {
     }
 
     /// Keeps the buffer of a sent reply for reuse.
-    pub(crate) fn recycle(&mut self, mut reply: ReplyBuf) {
-        reply.clear(REPLY_KEPT_BYTES_MAX);
-        if self.spare.has_room() && reply.capacity() > 0 {
-            self.spare.put(reply);
-        }
+    pub(crate) fn recycle(&mut self, reply: ReplyBuf) {
+        self.in_flight.recycle(reply);
     }
 
     /// The number of reply buffers that are kept for reuse.
-    pub(crate) const fn spare_buffers(&self) -> usize {
-        self.spare.count()
+    pub(crate) fn spare_buffers(&self) -> usize {
+        self.in_flight.spare.count()
     }
 
     /// Frees the reply buffers that were not used since the last call.
     #[cold]
     pub(crate) fn free_unused_buffers(&mut self) {
-        self.spare.age();
+        self.in_flight.spare.age();
     }
 
-    /// Queues a non-blocking send of `reply`. It completes, as a [`FinishedSend`], only if the kernel could not send
-    /// everything. Call it at most once per socket and batch: otherwise a second reply could be sent after only a
-    /// part of the first.
-    ///
-    /// Returns false, and does not take the reply, if the reply is too long or has too many parts.
+    /// Queues the source's non-blocking send of `reply`, unless the reply is too long or has too many pieces. Send nothing
+    /// else on the socket until this send has ended: otherwise a second reply could follow only a part of the first.
     pub(crate) fn try_send(
         &mut self,
         socket: BorrowedFd<'_>,
         token: u64,
         reply: &mut ReplyBuf,
-    ) -> bool {
+    ) -> Queued {
         if !self.features.has_try_sends || reply.len() > TRANSFER_MAX {
-            return false;
+            return Queued::No;
         }
-        let (entry, header, described) = send_request(socket, reply);
-        if described != reply.len() {
-            return false;
-        }
+        let (content, header) = match reply.as_contiguous() {
+            Some(bytes) => (Content::Contiguous(bytes.as_ptr()), None),
+            None => match Header::new(reply) {
+                Some(header) => (Content::Pieces(header.message()), Some(header)),
+                None => return Queued::No,
+            },
+        };
 
-        let spare = self.spare.take().unwrap_or_default();
-        let reply = std::mem::replace(reply, spare);
-        let index = self.in_flight.try_sends.len() as u64;
-        self.in_flight.try_sends.push(TrySend {
+        let in_flight = &mut *self.in_flight;
+        let outgoing = Outgoing {
+            socket: types::Fd(socket.as_raw_fd()),
+            content,
+            len: u32::try_from(reply.len()).expect("a bounded length fits"),
+            buffer: reply,
+            slot: in_flight.reported.sends.next_index(),
+        };
+        let submission = in_flight.reported.source.send(&outgoing);
+        let send = TrySend {
             token,
-            reply,
+            reply: std::mem::replace(reply, in_flight.spare.take().unwrap_or_default()),
             _header: header,
-        });
-        let pushed = self.push(&entry.user_data(TRY_SEND | index).flags(Flags::SKIP_SUCCESS));
-        self.record_failure(pushed);
-        true
+        };
+
+        match submission {
+            Submission::Silent(entry) => {
+                assert!(
+                    !self.has_kernel_thread,
+                    "a ring with SQPOLL needs reported sends"
+                );
+                let index = in_flight.try_sends.len() as u64;
+                in_flight.try_sends.push(send);
+                let entry = entry.user_data(TRY_SEND | index);
+                let pushed = self.push(&entry.flags(Flags::SKIP_SUCCESS));
+                self.record_failure(pushed);
+                Queued::Silent
+            }
+            Submission::Reported(entry) => {
+                let slot = in_flight.reported.sends.insert(send);
+                self.start_request(&entry.user_data(REPORTED | u64::from(slot)));
+                Queued::Reported
+            }
+        }
     }
 
     /// Receives up to `most` bytes and appends them to `buffer`. Completes as
@@ -399,7 +406,7 @@ impl Ring {
         let at = spare.as_mut_ptr().cast();
         let recv = opcode::Recv::new(types::Fd(socket.as_raw_fd()), at, len);
         let entry = recv.build();
-        let at = self.in_flight.hold(HeldFill { token, buffer });
+        let at = self.in_flight.held.insert(HeldFill { token, buffer });
         self.start_request(&entry.user_data(HELD | u64::from(at)));
     }
 
@@ -413,6 +420,17 @@ impl Ring {
     /// Submits the queued requests without waiting.
     fn submit(&mut self) -> Result<(), SystemError> {
         self.enter(0, Some(Micros(0)))
+    }
+
+    /// Like [`Self::submit`], but returns only when the kernel has looked up the descriptors of the requests.
+    fn submit_all(&mut self) -> Result<(), SystemError> {
+        self.submit()?;
+        // No system call waits until the kernel's thread has emptied the queue.
+        while self.has_kernel_thread && !self.is_submitted() {
+            std::thread::yield_now();
+            self.submit()?;
+        }
+        Ok(())
     }
 
     /// Submits the queued requests, waits for the first completion, and collects the others that are ready.
@@ -442,8 +460,29 @@ impl Ring {
         Ok(())
     }
 
+    /// The further flags of io_uring_enter(2) if a thread of the kernel takes the requests. `None` if the call is needless.
+    #[inline(never)]
+    fn flags_for_kernel_thread(&mut self, min_completions: u32) -> Option<EnterFlags> {
+        let must_sleep = min_completions > 0 && self.ring.completion().is_empty();
+        let queue = self.ring.submission();
+        let must_wake = !queue.is_empty() && queue.need_wakeup();
+
+        let mut flags = EnterFlags::empty();
+        flags.set(EnterFlags::SQ_WAKEUP, must_wake);
+        flags.set(EnterFlags::SQ_WAIT, queue.is_full());
+        (must_sleep || !flags.is_empty() || queue.cq_overflow()).then_some(flags)
+    }
+
     /// Calls io_uring_enter(2): submits the queued entries, and waits for `min_completions` or `timeout`.
     fn enter(&mut self, min_completions: u32, timeout: Option<Micros>) -> Result<(), SystemError> {
+        let mut flags = self.wait_flags;
+        if self.has_kernel_thread {
+            let Some(further) = self.flags_for_kernel_thread(min_completions) else {
+                return Ok(());
+            };
+            flags |= further;
+        }
+
         self.calls.syscalls += 1;
         let timeout = timeout.map(timespec);
         let argument = WaitArgument {
@@ -456,7 +495,6 @@ impl Ring {
         };
 
         let queued = self.ring.submission().len();
-        let mut flags = self.wait_flags;
         let fd = self.registered.unwrap_or_else(|| self.ring.as_raw_fd());
         if self.registered.is_some() {
             flags |= EnterFlags::REGISTERED_RING;
@@ -482,7 +520,7 @@ impl Ring {
         }
     }
 
-    /// Moves the completions of sends to `sent`, and all others to `done`, in order. A non-blocking send of this
+    /// Moves the completions of sends to `sent`, and all others to `done`, in order. A silent send of this
     /// batch that has no completion has sent everything, so its buffer is reused.
     pub(crate) fn reap(
         &mut self,
@@ -528,7 +566,7 @@ impl Ring {
         self.in_flight.pool.grow_to(connections);
     }
 
-    /// Cancels all requests and waits until the kernel no longer uses their memory.
+    /// Cancels all requests, and waits until only notifications are still to come.
     fn cancel_and_wait(&mut self) -> Result<(), SystemError> {
         const ROUNDS: u32 = 1000;
         self.cancel_all()?;
@@ -545,37 +583,17 @@ impl Ring {
     }
 }
 
-impl Drop for Ring {
+impl<S: RingSource> Drop for Ring<S> {
     fn drop(&mut self) {
         let is_quiet = self.in_flight.requests_in_flight == 0 || self.cancel_and_wait().is_ok();
         self.unregister();
-        // SAFETY: the ring is not used again. Dropped first: it refers to the pool.
-        unsafe { ManuallyDrop::drop(&mut self.ring) };
+        // SAFETY: the field is not used again.
+        let ring = unsafe { ManuallyDrop::take(&mut self.ring) };
         if is_quiet {
-            // SAFETY: neither this process nor the kernel uses the memory any more. If requests are
-            // still in flight, the memory is leaked instead.
-            unsafe { ManuallyDrop::drop(&mut self.in_flight) };
+            // SAFETY: the field is not used again, and the kernel uses no memory but that of `reported`. If requests
+            // are still in flight, all memory is leaked instead.
+            let in_flight = unsafe { ManuallyDrop::take(&mut self.in_flight) };
+            in_flight.reported.close(ring);
         }
     }
-}
-
-/// Builds the request that tries to send `reply`. Returns it with the message header that it
-/// points to, if it needs one, and the number of bytes that it covers.
-fn send_request(socket: BorrowedFd<'_>, reply: &ReplyBuf) -> (Entry, Option<Box<Header>>, usize) {
-    let fd = types::Fd(socket.as_raw_fd());
-    let flags = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    if let Some(bytes) = reply.as_contiguous() {
-        let len = u32::try_from(bytes.len().min(TRANSFER_MAX)).expect("a bounded length fits");
-        let entry = opcode::Send::new(fd, bytes.as_ptr(), len)
-            .flags(flags)
-            .build();
-        return (entry, None, len as usize);
-    }
-
-    let (header, described) = Header::new(reply);
-    let flags = flags.cast_unsigned();
-    let entry = opcode::SendMsg::new(fd, header.message())
-        .flags(flags)
-        .build();
-    (entry, Some(header), described)
 }

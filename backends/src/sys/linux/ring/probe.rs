@@ -3,9 +3,10 @@
 use super::{Completion, FinishedSend, Outcome, Ring, Shots};
 use crate::sys::Fd;
 use crate::sys::linux::process::survives;
+use crate::sys::ring_source::Source;
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{RingFeatures, SystemError};
+use dovetail_seam::poller::{OpenOptions, RingFeatures, SystemError};
 use rustix::net::sockopt::set_socket_send_buffer_size;
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -37,14 +38,22 @@ fn find() -> Result<RingFeatures, SystemError> {
         return Err(FORBIDDEN);
     }
 
-    let mut ring = Ring::open(RingFeatures::ALL)?;
+    let mut ring = open(RingFeatures::ALL)?;
     let (near, far) = pair()?;
     let is_multishot = has_multishot(&mut ring, &near, &far)?;
     let has_try_sends = has_try_sends(&mut ring, &near, &far)?;
     Ok(RingFeatures {
         is_multishot,
         has_try_sends,
-        ..ring.features
+        // `Source` sets this flag only together with deferred task work, which no method shows.
+        is_deferred: ring.ring.params().is_setup_single_issuer(),
+    })
+}
+
+fn open(features: RingFeatures) -> Result<Ring<Source>, SystemError> {
+    Ring::open(OpenOptions {
+        ring: features,
+        ..OpenOptions::expecting(1)
     })
 }
 
@@ -72,7 +81,7 @@ fn pair() -> Result<(Fd, Fd), SystemError> {
 
 /// Submits the queued requests, waits, and returns the completions.
 fn tick(
-    ring: &mut Ring,
+    ring: &mut Ring<Source>,
     timeout: Option<Micros>,
 ) -> Result<(VecDeque<Completion>, Vec<FinishedSend>), SystemError> {
     let mut done = VecDeque::new();
@@ -84,7 +93,7 @@ fn tick(
 }
 
 /// Tests whether the kernel has multishot receives: a request must stay active after its first message.
-fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
+fn has_multishot(ring: &mut Ring<Source>, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
     ring.receive(near.as_fd(), 1, Shots::Multi);
     crate::sys::socket::send(far.as_fd(), b"x")?;
     let mut has_more = false;
@@ -100,7 +109,7 @@ fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
 }
 
 /// Probes whether non-blocking sends work as needed: no completion if all was sent, and an immediate one if not.
-fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
+fn has_try_sends(ring: &mut Ring<Source>, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
     let mut reply = ReplyBuf::new();
     reply.tail().extend_from_slice(b"whole");
     ring.try_send(near.as_fd(), 2, &mut reply);
@@ -149,7 +158,7 @@ mod tests {
     fn each_write_to_a_watched_descriptor_is_reported_once_although_nobody_reads_it() {
         let found = features().unwrap();
         for features in [found, RingFeatures::MINIMUM] {
-            let mut ring = Ring::open(features).unwrap();
+            let mut ring = open(features).unwrap();
             let waker = Waker::new().unwrap();
             ring.watch_readable(waker.as_fd(), 1);
             for _ in 0..3 {
@@ -165,7 +174,7 @@ mod tests {
     #[test]
     #[ignore = "needs io_uring"]
     fn cancelled_accept_ends_although_its_listener_stays_open() {
-        let mut ring = features().and_then(Ring::open).unwrap();
+        let mut ring = features().and_then(open).unwrap();
         let listener = crate::sys::socket::listen_tcp(([127, 0, 0, 1], 0).into(), 1).unwrap();
         ring.accept(listener.as_fd(), 1);
         tick(&mut ring, Some(Micros(0))).unwrap();
@@ -180,14 +189,14 @@ mod tests {
     #[test]
     #[ignore = "needs io_uring"]
     fn closed_ring_leaves_its_registration_to_the_next() {
-        let index_of_new_ring = || Ring::open(RingFeatures::ALL).unwrap().registered;
+        let index_of_new_ring = || open(RingFeatures::ALL).unwrap().registered;
         assert_eq!([index_of_new_ring(), index_of_new_ring()], [Some(0); 2]);
     }
 
     #[test]
     #[ignore = "needs io_uring"]
     fn ring_can_be_dropped_with_requests_in_flight() {
-        let mut ring = Ring::open(RingFeatures::ALL).unwrap();
+        let mut ring = open(RingFeatures::ALL).unwrap();
         let (near, _far) = pair().unwrap();
         ring.receive(near.as_fd(), 1, Shots::Multi);
         ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);
