@@ -64,6 +64,7 @@ macro_rules! poller {
             "from I/O threads under TLS" => [__layers::WithBoth<$poller>, __layers::WithTls<$poller>]
         ]:
             switches::connections_in_every_state_survive_a_switch [2, 3, 5],
+            switches::replies_that_wait_in_the_kernel_keep_their_bytes [1, 3],
             switches::repeated_switches_lose_no_bytes [3],
             switches::values_keep_their_order_across_switches [3],
             switches::a_refused_attempt_fails_after_a_switch [6],

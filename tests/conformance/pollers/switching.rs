@@ -13,6 +13,7 @@ use dovetail_backends::poller::tls::Tls;
 
 fn switch<A: MovableSockets, B: MovableSockets<Peer = A::Peer>>() {
     switches::connections_in_every_state_survive_a_switch::<A, B>();
+    switches::replies_that_wait_in_the_kernel_keep_their_bytes::<A, B>();
     switches::repeated_switches_lose_no_bytes::<A, B>();
     switches::values_keep_their_order_across_switches::<A, B>();
     switches::a_refused_attempt_fails_after_a_switch::<A, B>();

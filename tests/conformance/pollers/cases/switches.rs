@@ -3,7 +3,9 @@
 use crate::pollers::cases::frames::Traffic;
 use crate::pollers::environment::{Environment, Peer, ReadResult, SocketPoller};
 use crate::pollers::fixture::{ConnectionRecord, Fixture, pattern};
+use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
     Close, Endpoint, OpenOptions, Poller as _, Reading, Switchable as _, Wake,
 };
@@ -215,6 +217,40 @@ where
 {
     let (fixture, mut peers) = prepare::<A>();
     check_after_switch(&mut fixture.switch::<B>(), &mut peers);
+}
+
+/// After a zero-copy send, the kernel reads a reply when the peer has room for it. That may be long after a switch.
+pub fn replies_that_wait_in_the_kernel_keep_their_bytes<A, B>()
+where
+    A: MovableSockets,
+    B: MovableSockets<Peer = A::Peer>,
+{
+    const REPLIES: u8 = 32;
+    const PIECE_BYTES: usize = 16 << 10;
+
+    let (mut fixture, at) = Fixture::<A>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    let shared = Bytes::from(pattern(REPLIES, PIECE_BYTES));
+    let mut sent = Vec::new();
+    for seed in 0..REPLIES {
+        fixture.tick(&mut |_, _, _| {});
+        let mut reply = ReplyBuf::new();
+        reply.tail().extend(pattern(seed, PIECE_BYTES));
+        if seed % 2 == 1 {
+            reply.splice(shared.clone());
+        }
+        sent.extend(reply.to_vec());
+        fixture.poller.send(conn, &mut reply);
+    }
+
+    let mut fixture = fixture.switch::<B>();
+    // These allocations get the memory of any reply that was freed too early.
+    let _overwriting = std::hint::black_box(vec![vec![0xee_u8; PIECE_BYTES]; REPLIES.into()]);
+    assert!(
+        fixture.peer_receives(&mut peer, sent.len()) == sent,
+        "the peer receives what was sent"
+    );
+    fixture.until("all replies are freed", |_| shared.is_unique());
 }
 
 /// Switches pollers again and again while clients send and receive.
