@@ -19,3 +19,16 @@ dovetail_conformance::poller!(edge: Readiness<crate::edge::Edge> => layers);
 #[cfg(target_os = "linux")]
 dovetail_conformance::poller!(one_shot: Readiness<crate::one_shot::OneShot> => layers);
 dovetail_conformance::disk!(remote: disk::ENTRY);
+
+#[cfg(target_os = "linux")]
+mod rings {
+    use crate::ring::{SqPoll, ZeroCopy};
+    use dovetail_bench::backends::poller::io_uring::Uring;
+
+    dovetail_conformance::poller! {
+        #[ignore = "needs io_uring"]
+        sqpoll: Uring<SqPoll> => layers;
+        #[ignore = "needs io_uring"]
+        zero_copy: Uring<ZeroCopy> => layers;
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //!     cargo run --release -- pollers
 //!     cargo run --release -- pollers poller=epoll,edge,one-shot load=busy
+//!     cargo run --release -- pollers poller=io_uring,sqpoll,zero-copy load=large-values
 //!     cargo run --release -- persistence
 //!     cargo run --release -- persistence persistence=group-commit-always window=0,200,1000
 //!     cargo run --release -- eviction
@@ -36,6 +37,8 @@ mod one_shot;
 mod persistence;
 mod policy;
 mod poller;
+#[cfg(target_os = "linux")]
+mod ring;
 
 use dovetail_bench::backends::poller::PollerEntry;
 use dovetail_bench::backends::poller::readiness::Readiness;
@@ -58,6 +61,8 @@ fn main() -> Result<ExitCode, BackendError> {
     #[cfg(target_os = "linux")]
     let backends = backends
         .with_poller(PollerEntry::of::<Readiness<edge::Edge>>())?
-        .with_poller(PollerEntry::of::<Readiness<one_shot::OneShot>>())?;
+        .with_poller(PollerEntry::of::<Readiness<one_shot::OneShot>>())?
+        .with_poller(ring::SQPOLL)?
+        .with_poller(ring::ZERO_COPY)?;
     Ok(dovetail_bench::main_with(backends))
 }

@@ -66,6 +66,26 @@ fn command_of_the_poller_tutorial_exports_a_figure() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs io_uring"]
+fn commands_of_the_poller_tutorial_compare_the_rings() {
+    let page = include_str!("../../../docs/writing-a-poller.md");
+    for ring in ["sqpoll", "zero-copy"] {
+        let command = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("cargo run --release -- "))
+            .find(|command| command.contains(&format!("poller=io_uring,{ring} ")))
+            .expect("the page has the command");
+
+        let folder = folder(ring);
+        let record = compare(&folder, command, &["seconds=0.05", "cores=free"]).unwrap();
+        assert_measured(&record, &["dovetail-io_uring", &format!("dovetail-{ring}")]);
+        let figure = read(&folder, "paper/pollers-system-calls-per-request.svg");
+        assert!(figure.contains(ring), "{figure}");
+    }
+}
+
+#[test]
 fn plugin_persistence_and_link_get_the_writes() {
     let folder = folder("writes");
     let params = "requests server=dovetail workload=set persistence=one-file-no link=to-file keys=1000 clients=2 seconds=0.1";

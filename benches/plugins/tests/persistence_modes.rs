@@ -121,6 +121,7 @@ fn tutorials_show_the_code_that_is_tested() {
     let sources = [
         include_str!("../src/edge.rs"),
         include_str!("../src/one_shot.rs"),
+        include_str!("../src/ring.rs"),
         include_str!("../src/group_commit.rs"),
         include_str!("../src/disk.rs"),
         include_str!("../src/link.rs"),

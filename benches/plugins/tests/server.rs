@@ -248,6 +248,26 @@ fn a_compressor_of_another_crate_trains_its_dictionary_and_hands_over_to_a_built
     assert_eq!(server.call("GET k7"), value(7));
 }
 
+/// The client has a unix socket, on which the kernel refuses zero-copy sends.
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs io_uring"]
+fn rings_of_another_crate_serve_a_client_in_turn() {
+    let mut server = Server::start(&folder("rings"), "--poller sqpoll");
+    let value = "x".repeat(100_000);
+    assert_eq!(server.call(&format!("SET long {value}")), "OK");
+    assert!(server.call("GET long") == value);
+
+    server.set("poller zero-copy");
+    server.await_info("multiplexing_api", "zero-copy");
+    assert!(server.call("GET long") == value);
+    assert_ne!(server.info("backend_total_poller_zero_copy_sends"), "0");
+
+    server.set("poller io_uring");
+    server.await_info("multiplexing_api", "io_uring");
+    assert!(server.call("GET long") == value);
+}
+
 #[test]
 fn unknown_names_and_contradictions_change_nothing() {
     let folder = folder("refused");

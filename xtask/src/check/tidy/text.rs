@@ -29,6 +29,7 @@ const UNSAFE: &[&str] = &[
     "engine/memory/",
     "engine/lua/src/lib.rs",
     "backends/src/lib.rs",
+    "benches/plugins/src/ring.rs",
 ];
 
 /// Adds a finding for each rule that the file, or one of its lines, breaks.
@@ -61,8 +62,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
             report(number, "ignored-test", what.to_owned());
         }
         if is_rust && !may_be_unsafe && lifts_unsafe_lint(line) {
-            let what =
-                "unsafe code belongs in engine/memory, engine/lua/src/sys or backends/src/sys";
+            let what = "unsafe code belongs in engine/memory, engine/lua/src/sys, backends/src/sys or the example of a ring";
             report(number, "unsafe", what.to_owned());
         }
         if is_code
