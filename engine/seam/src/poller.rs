@@ -64,7 +64,7 @@ use std::sync::Arc;
 /// `PollerEntry::of::<SimplePoll>()` to `Backends::with_poller`, and `--poller simple-poll` selects it, with TLS, I/O
 /// threads and [live switching](Switchable). `cargo x lab FOLDER` creates a crate that has both lines.
 ///
-/// An interface that completes the I/O itself implements this trait directly, like `backends/src/poller/io_uring.rs`.
+/// Likewise, `Uring` makes a poller of a `RingSource`, which sets up `io_uring`. `docs/writing-a-poller.md` builds both kinds.
 pub trait Poller {
     /// A listening socket that the host has opened.
     type ListenSocket;
