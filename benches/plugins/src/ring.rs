@@ -25,7 +25,7 @@ const IDLE_MS: Parameter = Parameter::integer(
 pub(crate) const SQPOLL: PollerEntry =
     PollerEntry::of::<Uring<SqPoll>>().with_parameters(&[IDLE_MS]);
 
-/// A thread of the kernel takes the requests from the queue, so a busy server makes no system calls.
+/// A thread of the kernel takes the requests from the queue, so the server submits them without a system call.
 pub(crate) struct SqPoll;
 
 // SAFETY: the ring is new. The request is the ordinary one, which has one completion.

@@ -39,8 +39,8 @@ const COMPLETIONS: u32 = 16 * 1024;
 ///
 /// 1. *The ring is the poller's.* The ring from [`open`](Self::open) has no requests, no completions and no buffer
 ///    group 0. The source keeps no way to use it, such as a copy of its descriptor.
-/// 2. *A request only sends.* It writes no memory, is not linked to the next request, and does not have the flag
-///    `SKIP_SUCCESS`. The poller sets its user data.
+/// 2. *A request only sends.* It sends the bytes of its reply on [`Outgoing::socket`], and its result is their number.
+///    It writes no memory, is not linked to the next request, and lacks the flag `SKIP_SUCCESS`. The poller sets its user data.
 /// 3. *It reads only what outlives it:* the [`Content`] of its reply, or memory of the source. The source neither changes
 ///    nor frees such memory before the request's last completion, and moving the source does not move it.
 /// 4. *It never waits.* It has the [`Outgoing::FLAGS`], so a full socket ends it at once.
@@ -88,7 +88,7 @@ pub enum Submission {
     /// The request completes with its result, which releases the socket. That also releases the content, unless the
     /// completion has the flag [`more`](cqueue::more). Then exactly one [notification](cqueue::notif) follows to do so.
     ///
-    /// A notification comes only when the peer has read the bytes. If that may be after a switch of pollers, the ring must not
+    /// A notification comes only when the peer has acknowledged the bytes. If that may be after a switch of pollers, the ring must not
     /// have [`RingFeatures::is_deferred`]: no other thread can wait on such a ring, so the content would be leaked.
     Reported(squeue::Entry),
 }
