@@ -95,12 +95,9 @@ fn describe(invocation: &Invocation) -> String {
         lines.push(heading.to_owned());
     }
     for (name, parameter) in of_backends {
-        let (help, min, max) = (parameter.help, parameter.min, parameter.max);
-        let default = format!("{name}={}", parameter.default);
-        lines.push(parameter_line(
-            &default,
-            &format!("{help} ({min} to {max})"),
-        ));
+        let default = format!("{name}={}", parameter.default_text());
+        let help = format!("{} ({})", parameter.help, parameter.range_text());
+        lines.push(parameter_line(&default, &help));
     }
     lines.join("\n")
 }

@@ -24,7 +24,7 @@ pub(crate) const DIRECTIVE: &str = "backend-parameters";
 struct Setting {
     backend: &'static str,
     parameter: &'static str,
-    value: f64,
+    value: String,
     /// The text in the name of a row, such as `kin=0.1`.
     label: String,
 }
@@ -97,11 +97,14 @@ fn qualified(backend: &Tunable, parameter: &Parameter) -> String {
     format!("{}.{}", backend.name, parameter.name)
 }
 
-/// Each parameter of each of the backends.
+/// Each parameter of each of the backends, but for the folders that the benchmark chooses itself.
 fn parameters_of(backends: &[Tunable]) -> impl Iterator<Item = (&Tunable, &Parameter)> {
     backends.iter().flat_map(|backend| {
-        let parameters = backend.parameters.iter();
-        parameters.map(move |parameter| (backend, parameter))
+        backend
+            .parameters
+            .iter()
+            .filter(|parameter| !parameter.is_shared_folder())
+            .map(move |parameter| (backend, parameter))
     })
 }
 
@@ -253,7 +256,7 @@ impl<'a> Sweep<'a> {
                 for setting in &settings {
                     let defaults = ParameterValues::defaults(chosen[0].parameters);
                     let values = variant.values.get_or_insert(defaults);
-                    values.set(setting.parameter, setting.value)?;
+                    values.parse(setting.parameter, &setting.value)?;
                 }
                 all.push(Variant {
                     settings,
@@ -335,14 +338,14 @@ impl<'a> Sweep<'a> {
                 parameter.name.to_owned()
             };
 
-            let numbers = checked_numbers(backend, parameter, texts)?;
+            let values = checked_values(backend, parameter, texts)?;
             for earlier in std::mem::take(&mut all) {
-                for &value in &numbers {
+                for value in &values {
                     let mut settings = earlier.clone();
                     settings.push(Setting {
                         backend: backend.name,
                         parameter: parameter.name,
-                        value,
+                        value: value.clone(),
                         label: format!("{name}={value}"),
                     });
                     all.push(settings);
@@ -379,8 +382,16 @@ const fn is_dovetail(server: &System) -> bool {
     matches!(server.kind, Kind::Dovetail(_))
 }
 
-/// The different numbers in `texts`. Fails if the parameter does not accept one.
-fn checked_numbers(backend: &Tunable, parameter: &Parameter, texts: &[String]) -> Result<Vec<f64>> {
+/// The different values in `texts`, as a server takes them. Fails if the parameter does not accept one.
+fn checked_values(
+    backend: &Tunable,
+    parameter: &Parameter,
+    texts: &[String],
+) -> Result<Vec<String>> {
+    if !parameter.is_number() {
+        return Ok(distinct(texts.to_vec()));
+    }
+
     let name = parameter.name;
     let mut numbers = Vec::new();
     for text in texts {
@@ -388,7 +399,7 @@ fn checked_numbers(backend: &Tunable, parameter: &Parameter, texts: &[String]) -
         let value = value.with_context(|| format!("{name}={text} is not a number"))?;
         let accepted = ParameterValues::defaults(backend.parameters).set(name, value);
         accepted.with_context(|| format!("{}.{name}={value}", backend.name))?;
-        numbers.push(value);
+        numbers.push(value.to_string());
     }
     Ok(distinct(numbers))
 }
@@ -402,6 +413,7 @@ mod tests {
     const SHARE: Parameter = Parameter::real("share", 0.5, 0.0..=1.0, "");
     const PARTS: Parameter = Parameter::integer("parts", 4, 1..=2000, "");
     const KEYS: Parameter = Parameter::integer("keys", 4, 1..=9, "");
+    const ADDRESS: Parameter = Parameter::text("address", "", "");
 
     fn sweep<'a>(name: &str, params: &'a Parameters) -> Sweep<'a> {
         let backend = |seam, name, parameters| Tunable {
@@ -418,6 +430,7 @@ mod tests {
                 backend(Seam::Persistence, "hybrid", &[SHARE, KEYS]),
                 backend(Seam::Poller, "poll", &[SHARE]),
                 backend(Seam::AckPolicy, "quorum", &[PARTS]),
+                backend(Seam::Link, "remote", &[ADDRESS]),
             ],
         }
     }
@@ -476,6 +489,15 @@ mod tests {
         assert_eq!(sweep.need_of("parts", &servers), None);
         let need = "a run of Dovetail with the backend one or two or hybrid or poll";
         assert_eq!(sweep.need_of("share", &servers).unwrap(), need);
+    }
+
+    #[test]
+    fn texts_reach_a_link_as_they_were_written() {
+        let params = parse_parameters(["address=1k,log:07"]).unwrap();
+        let servers = [server("select", "--replication-link remote")];
+        let all = sweep("requests", &params).of_servers(&servers).unwrap();
+        assert_eq!(names(&all), ["own address=1k", "own address=log:07"]);
+        assert_eq!(all[1].directives()[DIRECTIVE], "remote.address=log:07");
     }
 
     #[test]

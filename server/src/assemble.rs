@@ -303,6 +303,7 @@ impl EngineParts {
             dir: OsStr::from_bytes(config.process.dir.as_bytes()).into(),
             waker: Arc::<Waker>::clone(&self.waker),
             parameters: entry.tunable().values(config),
+            texts: entry.tunable().texts(config),
         };
         let failed = |why| {
             Error::io(

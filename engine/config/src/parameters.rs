@@ -1,6 +1,6 @@
 //! The value of `backend-parameters`.
 //!
-//! Only the syntax is checked here. The engine checks the names, because it knows the backends.
+//! Only the syntax is checked here. The engine checks the names and the values, because it knows the backends.
 
 use super::error::ConfigError;
 use super::eviction::{after_clearing, inherited, joined, or_empty_quotes, words};
@@ -8,36 +8,35 @@ use super::setting::{Kind, Setting, Source};
 use std::fmt;
 
 const NOT_PARAMETERS: ConfigError = ConfigError::Syntax(
-    "each argument must be name=number or backend.name=number, such as 'kin=0.1' or '2q.kin=0.1'",
+    "each argument must be name=value or backend.name=value, without quotes, such as 'kin=0.1' or '2q.kin=0.1'",
 );
 
 /// The value of one parameter of a backend, such as `2q.kin=0.1`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParameterSetting {
     /// The name of the backend; that of a policy lacks `allkeys-` or `volatile-`. `None` stands for the backends in use.
     pub backend: Option<String>,
     /// The name of the parameter.
     pub name: String,
-    /// A finite number.
-    pub value: f64,
+    /// The value as it was written. Only the backend's entry says whether it is a number.
+    pub value: String,
 }
-
-// The value is never NaN.
-impl Eq for ParameterSetting {}
 
 impl ParameterSetting {
     fn parse(word: &str) -> Option<Self> {
         let (name, value) = word.split_once('=')?;
-        let value = value.parse().ok().filter(|it: &f64| it.is_finite())?;
+        // CONFIG REWRITE could not write these back. The last one stands for invalid UTF-8.
+        let is_unwritable = value.contains(char::is_control)
+            || value.contains(['"', '\'', char::REPLACEMENT_CHARACTER]);
         // The name of a backend may have dots, but that of a parameter has none.
         let (backend, name) = match name.rsplit_once('.') {
             Some((backend, name)) => (Some(backend.to_ascii_lowercase()), name),
             None => (None, name),
         };
-        (!name.is_empty()).then(|| Self {
+        (!name.is_empty() && !is_unwritable).then(|| Self {
             backend,
             name: name.to_owned(),
-            value,
+            value: value.to_owned(),
         })
     }
 }

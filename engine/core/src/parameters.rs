@@ -74,7 +74,7 @@ pub fn resolve(
 
 fn check(backend: &Tunable, setting: &ParameterSetting) -> Result<(), String> {
     let mut values = ParameterValues::defaults(backend.parameters);
-    let accepted = values.set(&setting.name, setting.value);
+    let accepted = values.parse(&setting.name, &setting.value);
     accepted.map_err(|error| format!("{}: {error}", backend.name))
 }
 
@@ -107,10 +107,9 @@ pub(crate) fn check_changes(
 ) -> Result<(), String> {
     let takes_changes = |seam| matches!(seam, Seam::EvictionPolicy | Seam::Persistence);
     for backend in backends.iter().filter(|it| !takes_changes(it.seam)) {
-        let (old, new) = (backend.values(before), backend.values(config));
         for &parameter in backend.parameters {
-            let (old, new) = (old.get(parameter), new.get(parameter));
-            if old.total_cmp(&new).is_ne() {
+            let [old, new] = [before, config].map(|config| backend.shown(parameter, config));
+            if old != new {
                 let name = format!("{}.{}", backend.name, parameter.name);
                 return Err(format!(
                     "changing {name} to {new} needs a restart. Until then, keep {name}={old} in the list"

@@ -1,9 +1,10 @@
-//! The numbers that tune a backend, which a server configures and a benchmark sweeps.
+//! The parameters that tune a backend, which a server configures and a benchmark sweeps.
 //!
 //! The entry of a backend declares them with `with_parameters`, and its `open` gets their [`ParameterValues`]. The directive
-//! `backend-parameters` sets them.
+//! `backend-parameters` sets them. They are numbers, but a link can also have [`ParameterTexts`].
 
-use dovetail_config::{BackendParameters, Config};
+use dovetail_config::{BackendParameters, Config, ParameterSetting};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -13,9 +14,19 @@ pub const PARAMETERS_MAX: usize = 8;
 /// Returns `parameters`, for the `with_parameters` of an entry.
 ///
 /// # Panics
-/// If there are more than [`PARAMETERS_MAX`]. In a constant, that is a compile error.
+/// If there are more than [`PARAMETERS_MAX`], or one is no number. In a constant, that is a compile error.
 #[must_use]
 pub const fn declared(parameters: &'static [Parameter]) -> &'static [Parameter] {
+    let mut rest = parameters;
+    while let [first, later @ ..] = rest {
+        assert!(first.is_number(), "only a link can have a text parameter");
+        rest = later;
+    }
+    declared_with_texts(parameters)
+}
+
+/// Like [`declared`], for a backend that also gets [`ParameterTexts`].
+pub(crate) const fn declared_with_texts(parameters: &'static [Parameter]) -> &'static [Parameter] {
     assert!(
         parameters.len() <= PARAMETERS_MAX,
         "a backend can have at most eight parameters"
@@ -23,7 +34,7 @@ pub const fn declared(parameters: &'static [Parameter]) -> &'static [Parameter] 
     parameters
 }
 
-/// A number that tunes a backend.
+/// A number or a text that tunes a backend.
 ///
 /// ```
 /// use dovetail_seam::parameters::{Parameter, ParameterValues};
@@ -42,16 +53,29 @@ pub const fn declared(parameters: &'static [Parameter]) -> &'static [Parameter] 
 pub struct Parameter {
     /// The name in directives and on the command line of a benchmark: letters, digits, `-` and `_`.
     pub name: &'static str,
-    /// The value unless another one is set.
+    /// The value of a number unless another one is set.
     pub default: f64,
     /// The smallest valid value.
     pub min: f64,
     /// The largest valid value.
     pub max: f64,
-    /// Set if only whole numbers are valid.
-    pub is_integer: bool,
+    /// Which values are valid.
+    pub kind: ParameterKind,
     /// What the parameter means, in a few words.
     pub help: &'static str,
+}
+
+/// The type of a [`Parameter`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ParameterKind {
+    /// Any number in the range.
+    Real,
+    /// A whole number in the range.
+    Integer,
+    /// A text with this default.
+    Text(&'static str),
+    /// A path with this default. See [`Parameter::shared_folder`].
+    SharedFolder(&'static str),
 }
 
 // No number is NaN, because the default is within the range.
@@ -79,7 +103,7 @@ impl Parameter {
             default,
             min,
             max,
-            is_integer: false,
+            kind: ParameterKind::Real,
             help,
         }
     }
@@ -97,27 +121,78 @@ impl Parameter {
     ) -> Self {
         let range = *range.start() as f64..=*range.end() as f64;
         let mut parameter = Self::real(name, default as f64, range, help);
-        parameter.is_integer = true;
+        parameter.kind = ParameterKind::Integer;
         parameter
     }
 
+    /// A parameter of a link that takes a text without spaces or quotes, such as an address. `CONFIG GET` and the reports of
+    /// benchmarks show it, so it must hold no password.
+    #[must_use]
+    pub const fn text(name: &'static str, default: &'static str, help: &'static str) -> Self {
+        Self {
+            kind: ParameterKind::Text(default),
+            ..Self::real(name, 0.0, 0.0..=0.0, help)
+        }
+    }
+
+    /// A [text](Self::text) that names a folder which a primary and its followers share. It may be relative to the server's
+    /// `dir`. The benchmarks and the conformance suite set it to a new, empty folder for each group of servers.
+    #[must_use]
+    pub const fn shared_folder(
+        name: &'static str,
+        default: &'static str,
+        help: &'static str,
+    ) -> Self {
+        Self {
+            kind: ParameterKind::SharedFolder(default),
+            ..Self::text(name, default, help)
+        }
+    }
+
+    /// Whether the value is in [`ParameterValues`], and not in [`ParameterTexts`].
+    #[must_use]
+    pub const fn is_number(&self) -> bool {
+        matches!(self.kind, ParameterKind::Real | ParameterKind::Integer)
+    }
+
+    /// Whether it was made by [`Self::shared_folder`].
+    #[must_use]
+    pub const fn is_shared_folder(&self) -> bool {
+        matches!(self.kind, ParameterKind::SharedFolder(_))
+    }
+
+    /// The default, as a user would write it.
+    #[must_use]
+    pub fn default_text(&self) -> String {
+        match self.kind {
+            ParameterKind::Real | ParameterKind::Integer => self.default.to_string(),
+            ParameterKind::Text(text) | ParameterKind::SharedFolder(text) => text.to_owned(),
+        }
+    }
+
     /// The valid values in words, such as "an integer from 1 to 8".
-    fn range_text(&self) -> String {
-        let kind = if self.is_integer {
-            "an integer"
-        } else {
-            "a number"
+    #[must_use]
+    pub fn range_text(&self) -> String {
+        let kind = match self.kind {
+            ParameterKind::Real => "a number",
+            ParameterKind::Integer => "an integer",
+            ParameterKind::Text(_) => return "a text".to_owned(),
+            ParameterKind::SharedFolder(_) => return "a path".to_owned(),
         };
         format!("{kind} from {} to {}", self.min, self.max)
     }
 
     fn accepts(&self, value: f64) -> bool {
         let is_in_range = (self.min..=self.max).contains(&value);
-        is_in_range && (!self.is_integer || value.fract() == 0.0)
+        match self.kind {
+            ParameterKind::Real => is_in_range,
+            ParameterKind::Integer => is_in_range && value.fract() == 0.0,
+            ParameterKind::Text(_) | ParameterKind::SharedFolder(_) => false,
+        }
     }
 }
 
-/// A value for each parameter of one backend. The default has no parameters.
+/// A value for each numeric parameter of one backend. The default has no parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ParameterValues {
     declared: &'static [Parameter],
@@ -157,13 +232,10 @@ impl ParameterValues {
         settings: &BackendParameters,
     ) -> Self {
         let mut values = Self::defaults(declared);
-        for setting in &settings.0 {
-            let backend = setting.backend.as_deref();
+        for setting in settings_of(name, settings) {
             // A backend of another seam can have the same name, but then its parameters have other names.
-            if backend.is_some_and(|backend| backend.eq_ignore_ascii_case(name))
-                && values.index_of(&setting.name).is_some()
-            {
-                let accepted = values.set(&setting.name, setting.value);
+            if values.index_of(&setting.name).is_some() {
+                let accepted = values.parse(&setting.name, &setting.value);
                 debug_assert!(accepted.is_ok(), "{setting} was never checked");
             }
         }
@@ -210,9 +282,60 @@ impl ParameterValues {
         Ok(())
     }
 
+    /// Like [`Self::set`], for a value as it was written. A text parameter takes any, and changes nothing here.
+    ///
+    /// # Errors
+    /// As [`Self::set`].
+    pub fn parse(&mut self, name: &str, value: &str) -> Result<(), ParameterError> {
+        match self.index_of(name) {
+            Some(index) if !self.declared[index].is_number() => Ok(()),
+            // No parameter accepts NaN.
+            _ => self.set(name, value.parse().unwrap_or(f64::NAN)),
+        }
+    }
+
     fn index_of(&self, name: &str) -> Option<usize> {
         let mut declared = self.declared.iter();
         declared.position(|parameter| parameter.name == name)
+    }
+}
+
+fn settings_of<'a>(
+    backend: &str,
+    settings: &'a BackendParameters,
+) -> impl Iterator<Item = &'a ParameterSetting> {
+    settings.0.iter().filter(move |setting| {
+        let name = setting.backend.as_deref();
+        name.is_some_and(|name| name.eq_ignore_ascii_case(backend))
+    })
+}
+
+/// The values of the text parameters of one link. They are apart from [`ParameterValues`], which must stay cheap to copy.
+///
+/// ```
+/// use dovetail_seam::parameters::{Parameter, ParameterTexts};
+///
+/// const ADDRESS: Parameter = Parameter::text("address", "localhost:9000", "where the log runs");
+///
+/// let mut texts = ParameterTexts::default();
+/// assert_eq!(texts.get(ADDRESS), "localhost:9000");
+/// texts.set(ADDRESS, "log.example:9000");
+/// assert_eq!(texts.get(ADDRESS), "log.example:9000");
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ParameterTexts(BTreeMap<&'static str, String>);
+
+impl ParameterTexts {
+    /// The value of a text parameter, or its default.
+    #[must_use]
+    pub fn get(&self, parameter: Parameter) -> String {
+        let text = self.0.get(parameter.name).cloned();
+        text.unwrap_or_else(|| parameter.default_text())
+    }
+
+    /// Sets a text parameter.
+    pub fn set(&mut self, parameter: Parameter, text: &str) {
+        self.0.insert(parameter.name, text.to_owned());
     }
 }
 
@@ -264,6 +387,28 @@ impl Tunable {
         let settings = &config.process.backend_parameters;
         ParameterValues::configured(self.name, self.parameters, settings)
     }
+
+    /// The texts that `backend-parameters` gives the backend.
+    #[must_use]
+    pub fn texts(&self, config: &Config) -> ParameterTexts {
+        let mut texts = ParameterTexts::default();
+        for setting in settings_of(self.name, &config.process.backend_parameters) {
+            if let Some(parameter) = self.parameter(&setting.name).filter(|it| !it.is_number()) {
+                texts.set(*parameter, &setting.value);
+            }
+        }
+        texts
+    }
+
+    /// The value that `config` gives a parameter of any kind. Equal numbers are spelled alike.
+    #[must_use]
+    pub fn shown(&self, parameter: Parameter, config: &Config) -> String {
+        if parameter.is_number() {
+            self.values(config).get(parameter).to_string()
+        } else {
+            self.texts(config).get(parameter)
+        }
+    }
 }
 
 /// The section of `docs/config.md` that lists the parameters of `backends`.
@@ -276,13 +421,9 @@ pub fn render_markdown(backends: &[Tunable]) -> String {
         .to_owned();
     for backend in backends {
         for parameter in backend.parameters {
-            let Parameter {
-                name,
-                default,
-                help,
-                ..
-            } = parameter;
+            let Parameter { name, help, .. } = parameter;
             let (backend, range) = (backend.name, parameter.range_text());
+            let default = parameter.default_text();
             out += &format!("| `{backend}.{name}` | {default} | {range} | {help} |\n");
         }
     }
@@ -356,6 +497,13 @@ mod tests {
             assert_eq!(values.set(name, value).unwrap_err().to_string(), message);
             assert_eq!(values, defaults);
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "only a link can have a text parameter")]
+    fn text_is_refused_where_it_would_not_arrive() {
+        const ADDRESS: Parameter = Parameter::text("address", "", "");
+        assert_eq!(declared(&[SHARE, ADDRESS]).len(), 2);
     }
 
     #[test]

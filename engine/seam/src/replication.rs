@@ -12,7 +12,7 @@ pub use ack::{
 pub use feed::{Feed, Piece, Position};
 
 use crate::counters::Counters;
-use crate::parameters::{self, Parameter, ParameterValues, Seam, Tunable};
+use crate::parameters::{self, Parameter, ParameterTexts, ParameterValues, Seam, Tunable};
 use crate::poller::Wake;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_resp::ReplyBuf;
@@ -135,13 +135,13 @@ impl LinkEntry {
         }
     }
 
-    /// Declares the numbers that tune the backend. Their values arrive in [`LinkSettings::parameters`].
+    /// Declares the parameters of the backend. Their values arrive in [`LinkSettings::parameters`] and [`LinkSettings::texts`].
     ///
     /// # Panics
     /// If there are more than eight. In a constant, that is a compile error.
     #[must_use]
     pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
-        self.parameters = parameters::declared(parameters);
+        self.parameters = parameters::declared_with_texts(parameters);
         self
     }
 
@@ -182,8 +182,10 @@ pub struct LinkSettings {
     pub dir: PathBuf,
     /// Wakes the event loop, from any thread.
     pub waker: Arc<dyn Wake>,
-    /// The values of the parameters that the link's entry declares.
+    /// The values of the numeric parameters that the link's entry declares.
     pub parameters: ParameterValues,
+    /// The values of its text parameters.
+    pub texts: ParameterTexts,
 }
 
 /// A link as an engine takes it.

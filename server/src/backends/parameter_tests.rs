@@ -16,6 +16,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 
 const LEVEL: Parameter = Parameter::integer("level", 0, 0..=9, "");
+const ADDRESS: Parameter = Parameter::text("address", "nowhere", "");
 
 /// The name of each backend that was opened, with its level.
 static OPENED: Mutex<BTreeSet<(&str, u32)>> = Mutex::new(BTreeSet::new());
@@ -72,7 +73,7 @@ fn backends() -> Result<Backends, BackendError> {
     });
     let link = LinkEntry::new("link", |settings| {
         note("link", settings.parameters);
-        Err(io::ErrorKind::Unsupported.into())
+        Err(io::Error::other(settings.texts.get(ADDRESS)))
     });
     let sink = SinkEntry::new("sink", |_, _, values| {
         note("sink", values);
@@ -83,7 +84,7 @@ fn backends() -> Result<Backends, BackendError> {
         .with_ack_policy(ack.with_parameters(&[LEVEL]))?
         .with_cold_store(store.with_parameters(&[LEVEL]))?
         .with_compressor(compressor.with_parameters(&[LEVEL]))?
-        .with_link(link.with_parameters(&[LEVEL]))?
+        .with_link(link.with_parameters(&[LEVEL, ADDRESS]))?
         .with_change_sink(sink.with_parameters(&[LEVEL]))
 }
 
@@ -142,11 +143,29 @@ fn backends_get_their_values_and_a_change_needs_a_restart() {
     let refusal = set("backend-parameters 2q.kin=0.1");
     let reason = "changing Poller.v2.level to 0 needs a restart. Until then, keep Poller.v2.level=2 in the list";
     assert!(refusal.contains(reason), "{refusal}");
+    let refusal = set("backend-parameters 'level=1 poller.v2.level=2 link.address=a'");
+    assert!(refusal.contains("keep link.address=nowhere"), "{refusal}");
     let kept = "level=1 Poller.v2.level=2 compressor.level=3";
     assert_eq!(
         set(&format!("backend-parameters '2q.kin=0.1 {kept}'")),
         "+OK\r\n"
     );
+}
+
+#[test]
+fn link_gets_its_text_as_it_was_written() {
+    for (settings, address) in [
+        ("level=5", "nowhere"),
+        ("address=007", "007"),
+        ("link.address=Log.example:1/a=b", "Log.example:1/a=b"),
+    ] {
+        let directives = [
+            ("replication-link", "link"),
+            ("backend-parameters", settings),
+        ];
+        let error = start(&directives).unwrap_err().to_string();
+        assert!(error.ends_with(&format!("link: {address}")), "{error}");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod feed;
 
 use crate::wait::Wait;
 use dovetail_base::Micros;
-use dovetail_seam::parameters::ParameterValues;
+use dovetail_seam::parameters::{ParameterTexts, ParameterValues};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkEntry, LinkSettings, OpenLink};
 use dovetail_tests::process::TempDir;
@@ -87,6 +87,7 @@ impl Rig {
             dir: dir.path().to_owned(),
             waker: Arc::new(NoWaker),
             parameters: ParameterValues::NONE,
+            texts: ParameterTexts::default(),
         };
         let program = ServerProgram::new(1, &CONFIG).with_link(move || open(settings.clone()));
         let mut cluster = Cluster::new(1);

@@ -19,7 +19,7 @@ fn lines_add_up_until_an_empty_one_and_config_set_replaces_all() {
         (
             PARAMETERS,
             ["\"kin=0.1  2Q.kout=1\"", "kin=2.5e-1"],
-            "2q.kout=1 kin=0.25",
+            "2q.kout=1 kin=2.5e-1",
         ),
         (PARAMETERS, ["a.b.c=1 a.c=2", "A.b.c=3"], "a.c=2 a.b.c=3"),
     ] {
@@ -43,14 +43,21 @@ fn malformed_values_are_refused() {
             "1 noeviction 1 allkeys-lru",
             "database 1 is named twice",
         ),
-        (PARAMETERS, "kin", "must be name=number"),
-        (PARAMETERS, "kin=much", "must be name=number"),
-        (PARAMETERS, "kin=nan", "must be name=number"),
-        (PARAMETERS, "2q.=1", "must be name=number"),
+        (PARAMETERS, "kin", "must be name=value"),
+        (PARAMETERS, "2q.=1", "must be name=value"),
+        (PARAMETERS, "address=it's", "without quotes"),
+        (PARAMETERS, "address=a\0b", "must be name=value"),
     ] {
         let error = set(&mut Config::default(), name, value).unwrap_err();
         assert!(error.to_string().contains(reason), "{value}: {error}");
     }
+}
+
+#[test]
+fn text_of_a_parameter_survives_config_rewrite() {
+    let settings = r"log.address=tcp://a.b:1/c?d=007#e\n log.name=";
+    let new = rewritten("", &[(PARAMETERS, settings)]);
+    assert_eq!(value_of(&load(&new).unwrap(), PARAMETERS), settings);
 }
 
 #[test]

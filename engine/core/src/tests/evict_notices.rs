@@ -281,6 +281,14 @@ fn a_parameter_that_cannot_take_effect_is_refused() {
             "ahead: 'share' must be a number from 0 to 1",
         ),
         (
+            "ahead.share=much",
+            "ahead: 'share' must be a number from 0 to 1",
+        ),
+        (
+            "ahead.share=nan",
+            "ahead: 'share' must be a number from 0 to 1",
+        ),
+        (
             "ahead.kin=1",
             "ahead: unknown parameter 'kin': the backend has share",
         ),
