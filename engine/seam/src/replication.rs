@@ -3,13 +3,21 @@
 //! Direct replicas need no [`ReplicationLink`]. They connect through the poller, as clients do.
 
 mod ack;
+mod cursor;
 mod feed;
+pub mod handshake;
+mod piece;
+mod replay;
 mod session;
+mod upstream;
+mod wire;
 
 pub use ack::{
     ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Asynchronous, OpenAckPolicy, replication_modes,
 };
-pub use feed::{Feed, Piece, Position};
+pub use feed::Feed;
+pub use piece::{Piece, Position};
+pub use upstream::Upstream;
 
 use crate::counters::Counters;
 use crate::parameters::{self, Parameter, ParameterTexts, ParameterValues, Seam, Tunable};
@@ -42,9 +50,8 @@ use std::{fmt, io};
 ///
 #[doc = concat!("```\n", include_str!("replication/example.rs"), "# fn main() {}\n```")]
 ///
-/// If storing can block, wrap the closure in `dovetail_backends::replication::on_thread`, as
-/// `benches/plugins/src/link.rs` does. Implement the trait yourself if servers must also follow your link, or if it needs
-/// several pieces in flight. `backends/log` does both.
+/// If storing can block, wrap the closure in `dovetail_backends::replication::on_thread`. [`Feed::numbered`] has several
+/// pieces in flight, and [`Feed::with_followers`] lets servers follow your link, as in `benches/plugins/src/link.rs`.
 ///
 /// # Running and testing it
 ///
@@ -88,13 +95,6 @@ pub trait ReplicationLink: fmt::Debug {
 
     /// Reports the link's own counters. Only `INFO backends` calls it.
     fn report_counters(&self, _counters: &mut Counters) {}
-}
-
-/// A link that a server can follow as its primary, with `replicaof replication-log 0`.
-pub trait Upstream {
-    /// Opens a connection on which the link answers the handshake and the `PSYNC` of the engine. It reports a failure
-    /// with [`LinkEvent::Closed`], and the engine tries again later.
-    fn connect(&mut self) -> Box<dyn LinkConnection>;
 }
 
 /// What a link has for the engine.
@@ -342,6 +342,10 @@ impl LinkStatus {
     pub const REFUSED: &'static str = "refused";
     /// The `state` of a link that takes this server's changes. Its `problem`, if it has one, does not stop them.
     pub const PUBLISHING: &'static str = "publishing";
+    /// The `state` of a link whose log has more for this follower.
+    pub const CATCHING_UP: &'static str = "catching-up";
+    /// The `state` of a link that passes changes on to this follower as they arrive.
+    pub const FOLLOWING: &'static str = "following";
 }
 
 /// A message of a link for the server's log.

@@ -186,6 +186,7 @@ fn the_snapshot_of_a_leader_ends_when_a_majority_has_confirmed_it() {
 #[test]
 fn a_refusal_is_reported_and_the_feed_asks_again() {
     let mut script = Script::new(LinkRole::Primary, None);
+    assert!(script.connection.next_event().is_some());
     script.send("+OK\r\n-ERR not now\r\n");
     assert!(script.feed.status().problem.ends_with("ERR not now"));
     assert_eq!(script.connection.next_event(), Some(LinkEvent::Closed));

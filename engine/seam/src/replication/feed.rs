@@ -1,55 +1,37 @@
 //! A replication link that hides `PSYNC`, and passes a snapshot and the later changes to a closure.
 //!
-//! Invariant: the next piece is read only when the last one is stored. Until then the engine's output counts as unsent,
-//! so a slow consumer is held to the limits of a slow replica.
+//! Invariants:
+//! - The next piece is read only when there is room for it in flight. Until then the engine's output counts as unsent, so a
+//!   slow consumer is held to the limits of a slow replica.
+//! - A piece is acknowledged only when all earlier ones are stored.
+//! - A feed with followers never replaces changes that it has not written itself.
+//!
+//! Not here: the connection to a primary's engine (`session`), and that to a follower's (`replay`).
 
-use super::session::Session;
-use super::{LinkNotice, LinkRole, LinkStatus, LinkUpdate, ReplicationLink};
+use super::replay::Replay;
+use super::session::{Readers, Session};
+use super::{
+    LinkNotice, LinkRole, LinkStatus, LinkUpdate, Piece, Position, ReplicationLink, Upstream,
+};
 use crate::counters::Counters;
 use crate::poller::Wake;
-use bytes::Bytes;
 use dovetail_base::Micros;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
-use std::{fmt, io};
+use std::{fmt, io, mem};
 
 /// The pause after a failure, and between two connections.
 const RETRY: Micros = Micros::from_secs(1);
 const DROPPED: &str = "The replication link was disconnected, and gets no changes until it has stored the earlier ones";
+const MAY_LACK_CHANGES: &str = "The log of the replication link may have changes that this server lacks, so it gets none \
+    of this server's. To take over its data, send REPLICAOF replication-log 0, and REPLICAOF NO ONE once the state is \
+    'following'. To keep the data of this server instead, restart it with an empty log";
 
-/// What a [`Feed`] asks its consumer to store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
-    /// A snapshot begins. Keep the earlier data until it ends, because it may be abandoned.
-    SnapshotStart,
-    /// The next bytes of the snapshot, which is an RDB file.
-    Snapshot(Bytes),
-    /// The snapshot is complete, and replaces all earlier data.
-    SnapshotEnd(Position),
-    /// The next changes after the last complete snapshot.
-    Changes {
-        /// Whole commands and whole transactions in RESP, which [`dovetail_aof::Reader`] parses. A `SELECT` also holds
-        /// for later pieces. Empty if only a heartbeat has moved the position.
-        commands: Bytes,
-        /// The position after these commands.
-        end: Position,
-    },
-}
-
-/// A position in the replication stream, from which a [`Feed`] can resume.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
-    /// The replication ID.
-    pub id: String,
-    /// The replication offset.
-    pub offset: u64,
-}
-
-type Consumer = Box<dyn FnMut(&Piece) -> Poll<io::Result<()>>>;
+type Consumer = Box<dyn FnMut(u64, &Piece) -> Poll<io::Result<()>>>;
 type CounterReporter = Box<dyn Fn(&mut Counters)>;
 
-/// A [`ReplicationLink`] that passes the server's data to a closure, the consumer, one [`Piece`] at a time.
+/// A [`ReplicationLink`] that passes the server's data to a closure, the consumer, as a sequence of [`Piece`]s.
 ///
 /// | the consumer returns | the feed |
 /// | --- | --- |
@@ -59,7 +41,8 @@ type CounterReporter = Box<dyn Fn(&mut Counters)>;
 ///
 /// The feed pauses while the server is a replica. After that, or after the engine has dropped a consumer that is too far
 /// behind, it resumes behind the last stored piece. If the backlog no longer reaches back there, it logs a warning and
-/// sends a new snapshot. The consumer always follows the server: one that restarts without data sends an empty snapshot.
+/// sends a new snapshot. Without [followers](Self::with_followers), the consumer always mirrors the server: one that
+/// restarts without data sends an empty snapshot.
 /// A shutdown waits up to `shutdown-timeout` for changes that are not stored, but not for a snapshot.
 pub struct Feed {
     consumer: Consumer,
@@ -67,36 +50,113 @@ pub struct Feed {
     waker: Arc<dyn Wake>,
     role: LinkRole,
     session: Option<Session>,
-    /// The piece that the consumer has not stored yet.
-    offered: Option<Piece>,
+    /// The pieces that are not acknowledged yet, in order.
+    in_flight: VecDeque<Flight>,
+    window: usize,
     /// The position of the consumer's data.
     stored: Option<Position>,
     stored_pieces: u64,
+    log: Option<SharedLog>,
     retry_at: Micros,
-    /// The last failure, until a piece is stored again.
+    /// The last failure, until a piece is stored again, or a follower has caught up.
     problem: Option<String>,
     updates: VecDeque<LinkUpdate>,
 }
 
+struct Flight {
+    number: u64,
+    piece: Piece,
+    is_stored: bool,
+}
+
+/// What a feed with followers knows about its log, to which other servers may write too.
+struct SharedLog {
+    replay: Replay,
+    access: Access,
+    /// The end of the last piece that this feed has stored.
+    written: Option<Position>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// The server has started, or has been a replica. Before it writes, it must find the end of the log.
+    Reads,
+    Writes,
+    /// The server cannot continue at that end.
+    Refused,
+}
+
 impl Feed {
-    /// A feed that begins with a snapshot. `consumer` runs on the event loop.
+    /// A feed that begins with a snapshot, and has one piece in flight. `consumer` runs on the event loop.
     pub fn new(
         waker: Arc<dyn Wake>,
-        consumer: impl FnMut(&Piece) -> Poll<io::Result<()>> + 'static,
+        mut consumer: impl FnMut(&Piece) -> Poll<io::Result<()>> + 'static,
     ) -> Self {
+        Self::numbered(waker, 1, move |_, piece| consumer(piece))
+    }
+
+    /// Like [`Self::new`], but `consumer` also gets the number of each piece, from 0 on, and up to `window` pieces are in
+    /// flight.
+    ///
+    /// The feed offers a piece again, with the same number, until the consumer returns `Ready(Ok(()))` for it. It offers them
+    /// in order, and they may be stored in any order. It acknowledges them in order. Only [`Piece::Changes`] overlap: each
+    /// piece of a snapshot is in flight alone.
+    ///
+    /// # Panics
+    /// If `window` is 0.
+    pub fn numbered(
+        waker: Arc<dyn Wake>,
+        window: usize,
+        consumer: impl FnMut(u64, &Piece) -> Poll<io::Result<()>> + 'static,
+    ) -> Self {
+        assert!(window > 0, "a feed needs room for one piece");
         Self {
             consumer: Box::new(consumer),
             counter_reporter: Box::new(|_| {}),
             waker,
             role: LinkRole::Replica,
             session: None,
-            offered: None,
+            in_flight: VecDeque::new(),
+            window,
             stored: None,
             stored_pieces: 0,
+            log: None,
             retry_at: Micros(0),
             problem: None,
             updates: VecDeque::new(),
         }
+    }
+
+    /// Lets servers follow the link, with `replicaof replication-log 0`. The consumer of a [numbered](Self::numbered) feed then
+    /// keeps a log that all servers reach, and `read` returns one or more of its pieces, from the given number on.
+    ///
+    /// | `read` returns | the feed |
+    /// | --- | --- |
+    /// | `Ready(Ok(pieces))` | goes on after them. If there are none, the log ends there for now, and it asks again at once |
+    /// | `Pending` | asks for the same number in the next iteration, which `read` causes with the waker |
+    /// | `Ready(Err(_))` | reports the error in INFO and in the log, and tries again later |
+    ///
+    /// The log must keep three rules:
+    ///
+    /// - It keeps each piece for good, and unchanged. [`Piece::encode`] makes bytes of one.
+    /// - The consumer fails if its number already has another piece. That fences a primary that has been replaced.
+    /// - Of several pieces in flight, the consumer stores each only after it has stored the earlier ones. If one fails, so
+    ///   do the later ones.
+    ///
+    /// After a start or a promotion, the feed reads the log to its end, and continues there. If the server cannot, the state
+    /// is [`LinkStatus::REFUSED`] until it becomes a replica. The feed does not stop the server from answering clients, and it
+    /// chooses no primary.
+    #[must_use]
+    pub fn with_followers(
+        mut self,
+        read: impl FnMut(u64) -> Poll<io::Result<Vec<Piece>>> + 'static,
+    ) -> Self {
+        self.log = Some(SharedLog {
+            replay: Replay::new(Arc::clone(&self.waker), Box::new(read)),
+            access: Access::Reads,
+            written: None,
+        });
+        self
     }
 
     /// Begins after `stored` instead, if the server still can. This is for a consumer that stores each position atomically
@@ -116,41 +176,75 @@ impl Feed {
 
     /// Offers pieces until the consumer or the engine makes the feed wait.
     fn deliver(&mut self, now: Micros) {
-        while let Some(piece) = self.offered.take().or_else(|| self.next_piece(now)) {
-            match (self.consumer)(&piece) {
-                Poll::Ready(Ok(())) => self.on_stored(piece),
-                Poll::Ready(Err(error)) => {
-                    self.offered = Some(piece);
-                    self.fail(
-                        now,
-                        format!(
-                            "The replication link cannot store changes, and keeps trying: {error}"
-                        ),
-                    );
-                    return;
-                }
-                Poll::Pending => {
-                    self.offered = Some(piece);
-                    return;
-                }
+        loop {
+            let offered = self.offer_pieces();
+            while let Some(flight) = self.in_flight.pop_front_if(|flight| flight.is_stored) {
+                self.on_stored(flight);
             }
+            if let Err((number, error)) = offered {
+                return self.on_store_failed(now, number, &error);
+            }
+
+            let Some(piece) = self.next_piece(now) else {
+                return;
+            };
+            self.in_flight.push_back(Flight {
+                number: self.stored_pieces + self.in_flight.len() as u64,
+                piece,
+                is_stored: false,
+            });
         }
     }
 
-    /// Reads the next piece from the engine. Connects first, if necessary.
+    /// Offers each piece that is not stored yet. Stops at one that fails, and returns its number.
+    fn offer_pieces(&mut self) -> Result<(), (u64, io::Error)> {
+        for flight in self.in_flight.iter_mut().filter(|it| !it.is_stored) {
+            if let Poll::Ready(result) = (self.consumer)(flight.number, &flight.piece) {
+                result.map_err(|error| (flight.number, error))?;
+                flight.is_stored = true;
+            }
+        }
+        Ok(())
+    }
+
+    fn on_store_failed(&mut self, now: Micros, number: u64, error: &io::Error) {
+        if self.access() == Access::Reads {
+            // The server has stepped down, and its successor may have taken this number. Trying again would never end.
+            self.in_flight.retain(|flight| flight.number != number);
+            self.session = None;
+            self.problem = None;
+            self.waker.wake();
+        } else {
+            let problem =
+                format!("The replication link cannot store changes, and keeps trying: {error}");
+            self.fail(now, problem);
+        }
+    }
+
+    /// Reads the next piece from the engine, if there is room for it. Connects first, if necessary.
     fn next_piece(&mut self, now: Micros) -> Option<Piece> {
-        if self.session.is_none() && self.role != LinkRole::Replica {
-            let (session, connection) =
-                Session::open(self.stored.as_ref(), Arc::clone(&self.waker));
-            self.session = Some(session);
-            self.updates.push_back(LinkUpdate::Connected(connection));
+        match self.in_flight.back().map(|flight| &flight.piece) {
+            None if self.session.is_none() && self.role != LinkRole::Replica => self.connect(now),
+            None => {}
+            Some(Piece::Changes { .. }) if self.in_flight.len() < self.window => {}
+            Some(_) => return None,
         }
 
         let session = self.session.as_mut()?;
-        match session.next_piece(self.role) {
-            Ok(None) if session.is_closed() => self.retry_at = now.plus(RETRY),
-            Ok(piece) => return piece,
-            Err(why) => self.fail(
+        let (piece, is_closed) = (session.next_piece(self.role), session.is_closed());
+        match (piece, &mut self.log) {
+            (Ok(None), _) if is_closed && self.in_flight.is_empty() => {
+                self.retry_at = now.plus(RETRY)
+            }
+            (Ok(Some(Piece::SnapshotStart)), Some(log)) if log.written != self.stored => {
+                // A server that has stepped down meanwhile will compare again.
+                if log.access == Access::Writes {
+                    log.access = Access::Refused;
+                    self.report(MAY_LACK_CHANGES.to_owned());
+                }
+            }
+            (Ok(piece), _) => return piece,
+            (Err(why), _) => self.fail(
                 now,
                 format!("The replication link gets no changes, and keeps asking: {why}"),
             ),
@@ -159,17 +253,71 @@ impl Feed {
         None
     }
 
-    fn on_stored(&mut self, piece: Piece) {
-        self.stored_pieces += 1;
-        if self.problem.take().is_some() {
-            self.notify(false, "The replication link works again".to_owned());
+    /// Asks the engine for the changes that the consumer lacks, once it is known which those are.
+    fn connect(&mut self, now: Micros) {
+        if self.access() == Access::Reads {
+            self.take_over_log(now);
         }
+        if self.access() != Access::Writes {
+            return;
+        }
+
+        let readers = match self.log {
+            Some(_) => Readers::Followers,
+            None => Readers::Programs,
+        };
+        let (session, connection) =
+            Session::open(self.stored.as_ref(), readers, Arc::clone(&self.waker));
+        self.session = Some(session);
+        self.updates.push_back(LinkUpdate::Connected(connection));
+    }
+
+    /// Goes on reading the log. At its end, the feed may write.
+    fn take_over_log(&mut self, now: Micros) {
+        let Some(log) = &mut self.log else {
+            return;
+        };
+        match log.replay.find_end() {
+            Poll::Pending => {}
+            Poll::Ready(Ok(place)) => {
+                (self.stored, self.stored_pieces) = (place.end.clone(), place.number);
+                log.access = Access::Writes;
+            }
+            Poll::Ready(Err(error)) => self.fail(now, cannot_read(&error)),
+        }
+    }
+
+    /// A feed without followers is the only writer.
+    fn access(&self) -> Access {
+        self.log.as_ref().map_or(Access::Writes, |log| log.access)
+    }
+
+    /// Passes the log on to the engine, if that follows it.
+    fn serve_follower(&mut self, now: Micros) {
+        let Some(SharedLog { replay, .. }) = &mut self.log else {
+            return;
+        };
+        match replay.serve(now) {
+            Ok(()) if replay.state() == Some(LinkStatus::FOLLOWING) => self.end_problem(),
+            Ok(()) => {}
+            Err(error) => self.report(cannot_read(&error)),
+        }
+    }
+
+    fn on_stored(&mut self, Flight { number, piece, .. }: Flight) {
+        self.stored_pieces = number + 1;
+        self.end_problem();
         if let Some(session) = &mut self.session {
             session.on_stored(&piece);
         }
 
         match (piece, &self.stored) {
-            (Piece::SnapshotEnd(end) | Piece::Changes { end, .. }, _) => self.stored = Some(end),
+            (Piece::SnapshotEnd(end) | Piece::Changes { end, .. }, _) => {
+                if let Some(log) = &mut self.log {
+                    log.written = Some(end.clone());
+                }
+                self.stored = Some(end);
+            }
             (Piece::SnapshotStart, Some(Position { id, offset })) => {
                 let text = format!(
                     "The replication link cannot continue after {id}:{offset}, so it starts over from a snapshot. \
@@ -181,12 +329,23 @@ impl Feed {
         }
     }
 
-    /// Pauses the feed, and logs `problem` unless it is the same as the last one.
+    /// Pauses the feed, and reports `problem`.
     fn fail(&mut self, now: Micros, problem: String) {
         self.retry_at = now.plus(RETRY);
+        self.report(problem);
+    }
+
+    /// Logs `problem`, unless it is the same as the last one.
+    fn report(&mut self, problem: String) {
         if self.problem.as_ref() != Some(&problem) {
             self.problem = Some(problem.clone());
             self.notify(true, problem);
+        }
+    }
+
+    fn end_problem(&mut self) {
+        if self.problem.take().is_some() {
+            self.notify(false, "The replication link works again".to_owned());
         }
     }
 
@@ -196,12 +355,26 @@ impl Feed {
     }
 }
 
+fn cannot_read(error: &io::Error) -> String {
+    format!("The replication link cannot read its log, and keeps trying: {error}")
+}
+
 impl ReplicationLink for Feed {
     fn set_role(&mut self, role: LinkRole) {
-        self.role = role;
-        // A replica asks for nothing, so only a piece that is still offered can be a problem.
-        if role == LinkRole::Replica && self.offered.is_none() {
+        let was_replica = mem::replace(&mut self.role, role) == LinkRole::Replica;
+        let is_replica = role == LinkRole::Replica;
+        if was_replica == is_replica {
+            return;
+        }
+
+        // Only a piece that is still in flight can be a problem in the other role too.
+        if self.in_flight.is_empty() {
             self.problem = None;
+        }
+        match &mut self.log {
+            Some(log) if is_replica => log.access = Access::Reads,
+            Some(log) => log.replay.stop(),
+            None => {}
         }
     }
 
@@ -212,24 +385,35 @@ impl ReplicationLink for Feed {
         if let Some(session) = &mut self.session {
             session.acknowledge(now);
         }
+        self.serve_follower(now);
         self.updates.pop_front()
     }
 
     fn status(&self) -> LinkStatus {
-        let is_dropped =
-            self.offered.is_some() && self.session.as_ref().is_some_and(Session::is_closed);
+        let first = self.in_flight.front().map(|flight| &flight.piece);
+        let is_dropped = first.is_some() && self.session.as_ref().is_some_and(Session::is_closed);
         let problem = self.problem.as_deref().or(is_dropped.then_some(DROPPED));
-        let state = match &self.session {
+        let replay = self.log.as_ref().map(|log| &log.replay);
+        let following = replay.and_then(|replay| Some((replay.state()?, replay.pieces_read())));
+
+        let own_state = match &self.session {
+            _ if self.access() == Access::Refused => LinkStatus::REFUSED,
             _ if problem.is_some() => "waiting",
-            Some(session) if session.is_streaming() => "publishing",
+            _ if matches!(first, Some(Piece::SnapshotEnd(_))) => "syncing",
+            Some(session) if session.is_streaming() => LinkStatus::PUBLISHING,
             None if self.role == LinkRole::Replica => "idle",
             _ => "syncing",
         };
+        let (state, sequence) = following.unwrap_or((own_state, self.stored_pieces));
         LinkStatus {
             state,
-            sequence: self.stored_pieces,
+            sequence,
             problem: problem.unwrap_or_default().to_owned(),
         }
+    }
+
+    fn upstream(&mut self) -> Option<&mut dyn Upstream> {
+        Some(&mut self.log.as_mut()?.replay)
     }
 
     fn report_counters(&self, counters: &mut Counters) {

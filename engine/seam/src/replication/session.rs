@@ -1,12 +1,12 @@
 //! One connection of a feed to its engine, which sends `PSYNC` and cuts the answer into pieces.
 
-use super::{Boundary, LinkConnection, LinkEvent, LinkRole, Piece, Position};
+use super::wire::Wire;
+use super::{LinkConnection, LinkRole, Piece, Position};
 use crate::poller::Wake;
 use bytes::{Bytes, BytesMut};
 use dovetail_aof::write::command;
 use dovetail_aof::{AofItem, Reader};
 use dovetail_base::Micros;
-use dovetail_resp::ReplyBuf;
 use std::cell::RefCell;
 use std::mem;
 use std::rc::Rc;
@@ -15,17 +15,20 @@ use std::sync::Arc;
 /// How often the offset is acknowledged without progress, because the engine drops a replica that is silent.
 const ACK_INTERVAL: Micros = Micros::from_millis(500);
 
-/// The bytes between a [`Session`] and its [`Connection`]. It is closed when one of the two is dropped.
-#[derive(Debug, Default)]
-struct Wire {
-    to_engine: Vec<u8>,
-    from_engine: BytesMut,
+/// Who reads what the consumer stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readers {
+    /// Other programs. They get only the commands that change data.
+    Programs,
+    /// Servers. They get the stream as it is, and a snapshot in the server's own format.
+    Followers,
 }
 
 /// The feed's end of a connection.
 #[derive(Debug)]
 pub(super) struct Session {
     wire: Rc<RefCell<Wire>>,
+    readers: Readers,
     stage: Stage,
     /// The position of the snapshot, and then the end of the last piece.
     position: Position,
@@ -52,6 +55,7 @@ impl Session {
     /// Asks for the changes after `stored`, or for a snapshot. Also returns the engine's end.
     pub(super) fn open(
         stored: Option<&Position>,
+        readers: Readers,
         waker: Arc<dyn Wake>,
     ) -> (Self, Box<dyn LinkConnection>) {
         let position = stored.cloned().unwrap_or_else(|| Position {
@@ -60,33 +64,29 @@ impl Session {
         });
         let next = position.offset.saturating_add(1).to_string();
 
-        let mut wire = Wire::default();
-        command(
-            &mut wire.to_engine,
-            ["REPLCONF", "capa", "eof", "capa", "psync2"],
-        );
-        command(&mut wire.to_engine, ["PSYNC", &position.id, &next]);
+        let mut capabilities = vec!["REPLCONF", "capa", "eof", "capa", "psync2"];
+        if readers == Readers::Followers {
+            capabilities.extend(["capa", "element-deadlines"]);
+        }
+        let mut request = Vec::new();
+        command(&mut request, capabilities);
+        command(&mut request, ["PSYNC", &position.id, &next]);
 
-        let wire = Rc::new(RefCell::new(wire));
+        let (wire, connection) = Wire::open(waker);
+        wire.borrow_mut().to_engine = request;
         let session = Self {
-            wire: Rc::clone(&wire),
+            wire,
+            readers,
             stage: Stage::Answer,
             position,
             stored_offset: 0,
             ack_at: Micros(0),
         };
-        (
-            session,
-            Box::new(Connection {
-                wire,
-                waker,
-                has_ended: false,
-            }),
-        )
+        (session, connection)
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        Rc::strong_count(&self.wire) == 1
+        Wire::is_closed(&self.wire)
     }
 
     pub(super) const fn is_streaming(&self) -> bool {
@@ -135,7 +135,8 @@ impl Session {
                     return Ok(Some(Piece::SnapshotEnd(self.position.clone())));
                 }
                 Stage::Changes(changes) => {
-                    let Some((commands, offset)) = changes.read(&input.split())? else {
+                    let Some((commands, offset)) = changes.read(&input.split(), self.readers)?
+                    else {
                         return Ok(None);
                     };
                     self.position.offset = offset;
@@ -212,7 +213,7 @@ fn take_snapshot(input: &mut BytesMut, len: usize) -> Option<Piece> {
     (len > 0).then(|| Piece::Snapshot(input.split_to(len).freeze()))
 }
 
-/// Finds the whole changes in the replication stream, and leaves out the commands that only serve the protocol.
+/// Finds the whole changes in the replication stream.
 #[derive(Debug)]
 struct Changes {
     reader: Reader,
@@ -229,14 +230,13 @@ impl Changes {
     }
 
     /// Returns the changes that `bytes` complete, with the offset after them.
-    fn read(&mut self, bytes: &[u8]) -> Result<Option<(Bytes, u64)>, String> {
+    fn read(&mut self, bytes: &[u8], readers: Readers) -> Result<Option<(Bytes, u64)>, String> {
         self.reader.push(bytes);
 
         let mut whole = None;
         while let Some(item) = self.reader.next_item().map_err(|error| error.to_string())? {
             if let AofItem::Command { args, .. } = item
-                && !args.get(0).eq_ignore_ascii_case(b"PING")
-                && !args.get(0).eq_ignore_ascii_case(b"REPLCONF")
+                && (readers == Readers::Followers || !is_heartbeat(args.get(0)))
             {
                 command(&mut self.commands, args.iter_from(0));
             }
@@ -252,39 +252,7 @@ impl Changes {
     }
 }
 
-/// The engine's end of a connection.
-#[derive(Debug)]
-struct Connection {
-    wire: Rc<RefCell<Wire>>,
-    waker: Arc<dyn Wake>,
-    has_ended: bool,
-}
-
-impl LinkConnection for Connection {
-    fn next_event(&mut self) -> Option<LinkEvent> {
-        if Rc::strong_count(&self.wire) == 1 {
-            let has_ended = mem::replace(&mut self.has_ended, true);
-            return (!has_ended).then_some(LinkEvent::Closed);
-        }
-
-        let bytes = mem::take(&mut self.wire.borrow_mut().to_engine);
-        (!bytes.is_empty()).then_some(LinkEvent::Received(bytes))
-    }
-
-    fn send(&mut self, output: &ReplyBuf, _boundary: Option<Boundary>) {
-        let input = &mut self.wire.borrow_mut().from_engine;
-        match output.as_contiguous() {
-            Some(bytes) => input.extend_from_slice(bytes),
-            None => input.extend_from_slice(&output.to_vec()),
-        }
-
-        // The engine sends just before it sleeps, and the feed reads in the next iteration.
-        if !output.is_empty() {
-            self.waker.wake();
-        }
-    }
-
-    fn unsent(&self) -> usize {
-        self.wire.borrow().from_engine.len()
-    }
+/// Whether the command only serves the protocol.
+fn is_heartbeat(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"PING") || name.eq_ignore_ascii_case(b"REPLCONF")
 }
