@@ -12,9 +12,8 @@ use crate::message::{Announcement, Message, Position};
 use crate::pipe::TaskEnd;
 use crate::tail::{Next, Tail};
 use anyhow::{Context as _, Result, bail};
-use dovetail_aof::{AofItem, Reader};
-use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::handshake;
 use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -89,8 +88,7 @@ async fn follow<B: Broker>(
     };
     let (start, offset) = match start {
         Some((start, position)) => {
-            let line = format!("+CONTINUE {}\r\n", start.id);
-            pipe.send(line.into_bytes()).await?;
+            pipe.send(handshake::partial_resync(start.id)).await?;
             (start, position.offset)
         }
         None if is_ahead(&log, position).await? => {
@@ -119,8 +117,7 @@ async fn is_ahead(log: &impl Broker, position: Option<Position>) -> Result<bool>
 
 /// Answers the engine's PSYNC with an error, after which it tries again.
 async fn refuse(pipe: &TaskEnd, why: &str) -> Result<()> {
-    let line = format!("-NOMASTERLINK {why}\r\n");
-    Ok(pipe.send(line.into_bytes()).await?)
+    Ok(pipe.send(handshake::refusal(why)).await?)
 }
 
 /// Sends the last snapshot to the engine. Returns where the log continues after it, and the offset
@@ -153,36 +150,24 @@ async fn full_resync(log: &impl Broker, pipe: &TaskEnd, gap: Option<Gap>) -> Res
 /// Answers the handshake of the engine, up to its PSYNC. Returns the position from which the engine wants to
 /// continue, or `None` if it asks for a full resync.
 async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
-    let mut reader = Reader::for_stream(0);
+    let mut input = Vec::new();
     loop {
-        let mut answer = Vec::new();
-        while let Some(item) = reader
-            .next_item()
-            .context("the server has sent no request")?
-        {
-            let AofItem::Command { args, .. } = item else {
-                continue;
-            };
-            let command = args.get(0).to_ascii_uppercase();
-            match command.as_slice() {
-                b"PING" => answer.extend_from_slice(b"+PONG\r\n"),
-                b"PSYNC" => {
-                    pipe.send(answer).await?;
-                    let id = args.try_get(1).and_then(ReplicationId::parse);
-                    // PSYNC names the next byte that the replica wants, and counts from 1.
-                    let next = args.try_get(2).and_then(parse_u64);
-                    let offset = next.and_then(|next| next.checked_sub(1));
-                    return Ok(id.zip(offset).map(|(id, offset)| Position { id, offset }));
-                }
-                _ => answer.extend_from_slice(b"+OK\r\n"),
-            }
-        }
-
-        pipe.send(answer).await?;
         let received = pipe.receive().await?.bytes;
         // Tell the pipe that these bytes are consumed.
         pipe.settle(received.len());
-        reader.push(&received);
+        input.extend(received);
+
+        let mut answers = Vec::new();
+        let request = handshake::answer(&mut input, &mut answers)
+            .context("the server has sent no request")?;
+        pipe.send(answers).await?;
+        if let Some(request) = request {
+            return Ok(request.position.and_then(|wanted| {
+                let id = ReplicationId::parse(wanted.id.as_bytes())?;
+                let offset = wanted.offset;
+                Some(Position { id, offset })
+            }));
+        }
     }
 }
 
@@ -225,8 +210,8 @@ async fn open_snapshot(
 /// Sends a snapshot to the engine, as a primary does for a full resync.
 async fn send_snapshot(pipe: &TaskEnd, mut snapshot: OpenSnapshot) -> Result<()> {
     let Position { id, offset } = snapshot.announcement.snapshot;
-    let line = format!("+FULLRESYNC {id} {offset}\r\n${}\r\n", snapshot.len);
-    pipe.send(line.into_bytes()).await?;
+    let answer = handshake::full_resync(id, offset, snapshot.len);
+    pipe.send(answer).await?;
     while let Some(piece) = snapshot.pieces.next().await {
         pipe.send(piece.context("the snapshot is damaged")?).await?;
     }
