@@ -1,9 +1,9 @@
-//! The table of acknowledgement policies, and a thread for replication links that block.
+//! The table of acknowledgement policies, and threads for replication links that block.
 
 mod ack_count;
 mod thread;
 
-pub use thread::on_thread;
+pub use thread::{on_thread, read_on_thread, store_on_threads};
 
 use ack_count::AckCount;
 use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
