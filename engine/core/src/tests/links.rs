@@ -292,6 +292,18 @@ fn a_server_follows_a_link_like_a_primary() {
 }
 
 #[test]
+fn a_promoted_follower_writes_at_once_if_its_link_gives_no_data_back() {
+    let mut rig = Rig::with(parts_with_link(&[], &Rc::default()));
+    let client = rig.connect();
+    let line = format!("REPLICAOF {LINK_HOST} 0");
+    assert_eq!(rig.run(client, &[&line]), "+OK\r\n");
+    rig.end_iteration();
+
+    let replies = rig.run(client, &["REPLICAOF NO ONE", "SET a 1"]);
+    assert_eq!(replies, "+OK\r\n+OK\r\n");
+}
+
+#[test]
 fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
     let (mut rig, client, log) = restarted_rig();
     let wire = Rc::default();

@@ -137,16 +137,12 @@ fn begin_restart_check(ctx: &mut ServerCtx<'_>, storage: Storage) {
 }
 
 /// Compares the dataset of a promoted server with the replication log that it has followed, which may hold changes that
-/// it has not read. This is the same check as after a restart. Writes wait until it is over.
+/// it has not read. This is the same check as after a restart. Writes wait until it is over, unless the link gives no data back.
 pub(in crate::replication) fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
-    let changes = ctx.keyspace.change_count();
-    let log = if ctx.server.replication.has_confirming_link() {
-        LogWait::AfterPromotion
-    } else {
-        LogWait::Over
-    };
+    let (now, changes) = (ctx.now.monotonic, ctx.keyspace.change_count());
+    let may_offer = ctx.server.replication.has_confirming_link();
     if let Some(leading) = ctx.server.replication.role.leading_mut() {
-        leading.check = Some(RestartCheck::new(ctx.now.monotonic, changes, log));
+        leading.check = may_offer.then(|| RestartCheck::new(now, changes, LogWait::AfterPromotion));
         leading.must_compare = true;
     }
 }
