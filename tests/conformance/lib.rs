@@ -3,7 +3,7 @@
 //! | trait | macro |
 //! | --- | --- |
 //! | `EvictionPolicy` | [`eviction_policy!`] |
-//! | `ReplicationLink` | [`replication_link!`] |
+//! | `ReplicationLink` | [`replication_link!`]; with an `Upstream`, [`followed_link!`] |
 //! | `AckPolicy` | [`ack_policy!`] |
 //! | `Persistence` | [`persistence!`](macro@persistence) |
 //! | `Disk` | [`disk!`](macro@disk) |

@@ -37,6 +37,7 @@ contracts! {
     PERSISTENCE: "Persistence" in "persistence.rs";
     POLLER: "Poller" in "poller.rs";
     REPLICATION_LINK: "ReplicationLink" in "replication.rs";
+    UPSTREAM: "Upstream" in "replication/upstream.rs";
     VALUE_TYPE: "ValueType" in "value_type/mod.rs";
 }
 

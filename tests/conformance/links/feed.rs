@@ -1,7 +1,9 @@
 //! What a `Feed` promises to a consumer that is slow, fails or resumes.
 
-use super::{NoWaker, Rig};
+use super::{Links, NoWaker, Rig};
+use crate::wait::Wait;
 use dovetail_aof::Reader;
+use dovetail_backends::replication::{on_thread, store_on_threads};
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::replication::{
@@ -10,9 +12,9 @@ use dovetail_seam::replication::{
 };
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::task::Poll;
-use std::{fs, io};
+use std::{fs, io, thread};
 
 #[derive(Clone, Copy)]
 enum Health {
@@ -47,7 +49,8 @@ fn rig() -> (Rig, Rc<Cell<Health>>) {
             confirms_primary: false,
         }
     };
-    (Rig::new(open, |dir| fs::read(dir.join("copy"))), health)
+    let rig = Rig::with_files(Links::new(open, &[]), |dir| fs::read(dir.join("copy")));
+    (rig, health)
 }
 
 fn assert_whole(commands: &[u8]) {
@@ -120,7 +123,14 @@ impl Script {
             Poll::Ready(Ok(()))
         };
 
-        let mut feed = Feed::new(Arc::new(NoWaker), store).resuming(stored);
+        let feed = Feed::new(Arc::new(NoWaker), store).resuming(stored);
+        Self {
+            pieces,
+            ..Self::of(feed, role)
+        }
+    }
+
+    fn of(mut feed: Feed, role: LinkRole) -> Self {
         feed.set_role(role);
         let Some(LinkUpdate::Connected(connection)) = feed.next_update(Micros(0)) else {
             panic!("the feed does not connect");
@@ -128,8 +138,22 @@ impl Script {
         Self {
             feed,
             connection,
-            pieces,
+            pieces: Rc::default(),
         }
+    }
+
+    /// Lets the feed work at this second, and returns the last offset that it has acknowledged meanwhile.
+    fn acknowledged(&mut self, second: u64) -> Option<u64> {
+        while self.feed.next_update(Micros::from_secs(second)).is_some() {}
+        let LinkEvent::Received(bytes) = self.connection.next_event()? else {
+            return None;
+        };
+        String::from_utf8(bytes)
+            .unwrap()
+            .lines()
+            .last()?
+            .parse()
+            .ok()
     }
 
     /// Sends `text` byte by byte, and returns the new pieces.
@@ -144,7 +168,7 @@ impl Script {
     }
 }
 
-fn position(id: &str, offset: u64) -> Position {
+pub(super) fn position(id: &str, offset: u64) -> Position {
     Position {
         id: id.to_owned(),
         offset,
@@ -193,4 +217,103 @@ fn a_refusal_is_reported_and_the_feed_asks_again() {
 
     let update = script.feed.next_update(Micros::from_secs(1));
     assert!(matches!(update, Some(LinkUpdate::Connected(_))));
+}
+
+const PING: &str = "*1\r\n$4\r\nPING\r\n";
+
+#[test]
+fn pieces_overlap_within_the_window_and_are_acknowledged_in_order() {
+    // The numbers of the pieces that were offered, each with its health.
+    let offered = Rc::new(RefCell::new(Vec::new()));
+    let shared = Rc::clone(&offered);
+    let store = move |number: u64, _: &Piece| {
+        let (mut offered, index) = (shared.borrow_mut(), usize::try_from(number).unwrap());
+        if index == offered.len() {
+            offered.push(Health::Stuck);
+        }
+        match offered[index] {
+            Health::Good => Poll::Ready(Ok(())),
+            Health::Stuck => Poll::Pending,
+            Health::Failing => Poll::Ready(Err(io::Error::other("no space"))),
+        }
+    };
+    let feed = Feed::numbered(Arc::new(NoWaker), 3, store).resuming(Some(position("id", 0)));
+    let mut script = Script::of(feed, LinkRole::Primary);
+
+    script.send(&format!("+OK\r\n+CONTINUE id\r\n{}", PING.repeat(5)));
+    assert_eq!(offered.borrow().len(), 3);
+    assert_eq!(script.connection.unsent(), 2 * PING.len());
+
+    *offered.borrow_mut() = vec![Health::Stuck, Health::Failing, Health::Good];
+    assert_eq!(script.acknowledged(1), Some(0));
+    offered.borrow_mut()[0] = Health::Good;
+    assert_eq!(script.acknowledged(2), Some(14));
+    assert!(script.feed.status().problem.ends_with("no space"));
+
+    // The two heartbeats that have waited form one piece.
+    offered.borrow_mut()[1] = Health::Good;
+    assert_eq!(script.acknowledged(3), Some(42));
+    offered.borrow_mut()[3] = Health::Good;
+    assert_eq!(script.acknowledged(4), Some(70));
+}
+
+#[test]
+fn pieces_of_a_snapshot_do_not_overlap() {
+    let newest = Rc::new(Cell::new(0));
+    let shared = Rc::clone(&newest);
+    let store = move |number, piece: &Piece| {
+        shared.set(number);
+        match piece {
+            Piece::SnapshotEnd(_) => Poll::Pending,
+            _ => Poll::Ready(Ok(())),
+        }
+    };
+    let mut script = Script::of(
+        Feed::numbered(Arc::new(NoWaker), 3, store),
+        LinkRole::Primary,
+    );
+
+    script.send(&format!("+OK\r\n+FULLRESYNC id 7\r\n$1\r\nR{PING}"));
+    assert_eq!((newest.get(), script.feed.status().state), (2, "syncing"));
+}
+
+fn result_of(mut poll: impl FnMut() -> Poll<io::Result<()>>) -> io::Result<()> {
+    let mut wait = Wait::until("the thread has stored the piece");
+    loop {
+        if let Poll::Ready(result) = poll() {
+            return result;
+        }
+        wait.step();
+        thread::yield_now();
+    }
+}
+
+#[test]
+fn a_thread_stores_a_piece_once_for_each_result() {
+    let mut calls = 0;
+    let fail = move |_: &Piece| {
+        calls += 1;
+        Err(io::Error::other(format!("call {calls}")))
+    };
+    let mut store = on_thread(Arc::new(NoWaker), fail).unwrap();
+    for message in ["call 1", "call 2"] {
+        let result = result_of(|| store(&Piece::SnapshotStart));
+        assert_eq!(result.unwrap_err().to_string(), message);
+    }
+}
+
+#[test]
+fn threads_store_pieces_at_the_same_time_and_keep_their_results_apart() {
+    let both = Arc::new(Barrier::new(2));
+    let meet = move |number: u64, _: &Piece| {
+        both.wait();
+        Err(io::Error::other(number.to_string()))
+    };
+    let mut store = store_on_threads(Arc::new(NoWaker), 2, meet).unwrap();
+
+    assert!(store(7, &Piece::SnapshotStart).is_pending());
+    for number in [8, 7] {
+        let result = result_of(|| store(number, &Piece::SnapshotStart));
+        assert_eq!(result.unwrap_err().to_string(), number.to_string());
+    }
 }

@@ -1,26 +1,39 @@
-//! The suite for replication links. A simulated server runs the link, and another one loads what the link has stored.
+//! The suite for replication links. A simulated server runs the link, and another one loads or follows what the link has stored.
 
 #[cfg(test)]
 #[path = "../../../engine/seam/src/replication/example.rs"]
 mod example;
 #[cfg(test)]
 mod feed;
+pub mod followers;
+#[cfg(test)]
+mod replay;
 
 use crate::wait::Wait;
 use dovetail_base::Micros;
-use dovetail_seam::parameters::{ParameterTexts, ParameterValues};
+use dovetail_seam::parameters::{Parameter, ParameterTexts, ParameterValues};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkEntry, LinkSettings, OpenLink};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
-use dovetail_tests::{Info, Value, until};
-use std::io;
+use dovetail_tests::{Info, Value};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 /// The simulated time between two checks of a condition.
 const LOOK: Micros = Micros::from_millis(100);
+/// The real time between two checks, in which the threads of a link can work.
+const PAUSE: Duration = Duration::from_millis(2);
+/// A wait fails after so many checks, which take some seconds. Unlike a deadline, they take longer on a slow machine.
+const LOOKS_MAX: u32 = 2000;
+/// A wait syncs a file of its own after so many checks, so that it also takes longer on a slow disk.
+const LOOKS_PER_SYNC: u32 = 10;
 const CONFIG: [&str; 2] = ["save \"\"", "repl-diskless-sync-delay 0"];
 
 /// Reads what a link has stored, given its folder.
@@ -29,34 +42,59 @@ type ReadBack = fn(&Path) -> io::Result<Vec<u8>>;
 /// Tests the `ReplicationLink` of a `LinkEntry`: `replication_link!(mine: MINE => |dir| std::fs::read(dir.join("copy")));`.
 ///
 /// The function gets the link's folder, which is a new one in each test. It returns the last snapshot that the link has
-/// stored, followed by the changes since then. The suite does not test an `Upstream`.
+/// stored, followed by the changes since then. A link that servers can follow needs [`followed_link!`](crate::followed_link) instead.
 #[macro_export]
 macro_rules! replication_link {
     ($($module:ident: $entry:expr => $read_back:expr);* $(;)?) => { $(
         mod $module {
             use super::*;
-            $crate::replication_link!(@cases $entry, $read_back =>
-                every_change_is_stored_once_and_in_order [3, 4],
-                an_idle_link_stays_connected [1],
-                a_closed_connection_is_resumed_without_a_snapshot [2, 3],
-                a_gap_is_filled_by_a_snapshot [3],
-                the_link_pauses_while_its_server_is_a_replica [2],
-                the_link_goes_on_after_a_restart [2, 3],
-            );
+            $crate::replication_link!(@all $crate::links::Rig::of_entry($entry, $read_back));
         }
     )* };
-    (@cases $entry:expr, $read_back:expr => $($case:ident $rules:tt,)*) => { $(
+    (@all $rig:expr) => {
+        $crate::replication_link!(@cases REPLICATION_LINK, $crate::links, $rig =>
+            every_change_is_stored_once_and_in_order [3, 4],
+            an_idle_link_stays_connected [1],
+            a_closed_connection_is_resumed_without_a_snapshot [2, 3],
+            a_gap_is_filled_by_a_snapshot [3],
+            the_link_pauses_while_its_server_is_a_replica [2],
+            the_link_goes_on_after_a_restart [2, 3],
+        );
+    };
+    (@cases $contract:ident, $module:path, $rig:expr => $($case:ident $rules:tt,)*) => { $(
         #[test]
         fn $case() {
-            $crate::rules::REPLICATION_LINK.check(&$rules, || {
-                $crate::links::$case($crate::links::Rig::of_entry($entry, $read_back));
-            });
+            use $module as cases;
+            $crate::rules::$contract.check(&$rules, || cases::$case($rig));
+        }
+    )* };
+}
+
+/// Tests a `LinkEntry` whose link has an `Upstream`: `followed_link!(mine: MINE);`.
+///
+/// It runs the cases of [`replication_link!`] with a follower in place of the function, and more for followers. All servers
+/// of a test run in its process. They find their log through a parameter made by `Parameter::shared_folder`, whose value
+/// is a new folder in each test.
+#[macro_export]
+macro_rules! followed_link {
+    ($($module:ident: $entry:expr);* $(;)?) => { $(
+        mod $module {
+            use super::*;
+            $crate::replication_link!(@all $crate::links::Rig::with_follower($entry));
+            $crate::replication_link!(@cases UPSTREAM, $crate::links::followers, $crate::links::Rig::with_follower($entry) =>
+                a_new_follower_gets_the_last_snapshot_and_the_changes_after_it [1, 2, 4],
+                heartbeats_move_the_offset_of_a_follower [3],
+                a_restarted_follower_continues_without_a_snapshot [2, 3],
+                a_promoted_follower_continues_the_log [4, 5],
+                a_replaced_primary_does_not_write_to_the_log [5],
+                a_primary_that_restarts_without_data_leaves_the_log_as_it_is [5],
+            );
         }
     )* };
 }
 
 #[cfg(test)]
-replication_link!(mirror: example::MIRROR => |dir| std::fs::read(dir.join("mirror.aof")));
+replication_link!(mirror: example::MIRROR => |dir| fs::read(dir.join("mirror.aof")));
 
 /// A simulated server cannot be woken from outside. Its timers and the requests of the test cause its iterations.
 struct NoWaker;
@@ -65,50 +103,119 @@ impl Wake for NoWaker {
     fn wake(&self) {}
 }
 
-/// A server with a link.
+/// How a test sees what a link has stored.
+#[derive(Clone, Copy, Debug)]
+enum Witness {
+    Files(ReadBack),
+    Follower(NodeId),
+}
+
+/// Opens the link of each server of a test.
+struct Links {
+    open: Rc<dyn Fn(LinkSettings) -> OpenLink>,
+    settings: LinkSettings,
+    dir: TempDir,
+}
+
+impl Links {
+    fn new(
+        open: impl Fn(LinkSettings) -> OpenLink + 'static,
+        declared: &'static [Parameter],
+    ) -> Self {
+        let dir = TempDir::new().unwrap();
+        let mut texts = ParameterTexts::default();
+        for parameter in declared.iter().filter(|it| it.is_shared_folder()) {
+            let folder = dir.path().join(parameter.name);
+            fs::create_dir(&folder).unwrap();
+            texts.set(*parameter, folder.to_str().unwrap());
+        }
+
+        let settings = LinkSettings {
+            dir: dir.path().to_owned(),
+            waker: Arc::new(NoWaker),
+            parameters: ParameterValues::defaults(declared),
+            texts,
+        };
+        let open = Rc::new(open);
+        Self {
+            open,
+            settings,
+            dir,
+        }
+    }
+
+    fn of_entry(entry: LinkEntry) -> Self {
+        Self::new(
+            move |settings| entry.start(settings).unwrap(),
+            entry.parameters,
+        )
+    }
+
+    /// A server with a link and these directives. Its link gets the folder `dir` below that of the test.
+    fn program(&self, seed: u64, dir: &str, directives: &[&str]) -> Box<ServerProgram> {
+        let (open, mut settings) = (Rc::clone(&self.open), self.settings.clone());
+        settings.dir.push(dir);
+        fs::create_dir_all(&settings.dir).unwrap();
+
+        let program = ServerProgram::new(seed, &[&CONFIG[..], directives].concat());
+        Box::new(program.with_link(move || open(settings.clone())))
+    }
+}
+
+impl std::fmt::Debug for Links {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.settings.fmt(out)
+    }
+}
+
+/// A primary with a link.
 #[derive(Debug)]
 pub struct Rig {
     cluster: Cluster,
     server: NodeId,
-    dir: TempDir,
-    read_back: ReadBack,
+    /// `None` until the first follower has started.
+    witness: Option<Witness>,
     writes: u32,
+    followers: u64,
+    /// The last field, so that the servers and their links end before the folder is removed.
+    links: Links,
 }
 
 impl Rig {
     pub fn of_entry(entry: LinkEntry, read_back: ReadBack) -> Self {
-        Self::new(move |settings| entry.start(settings).unwrap(), read_back)
+        Self::with_files(Links::of_entry(entry), read_back)
     }
 
     /// Starts the server, and waits until the link has stored its first writes.
-    fn new(open: impl Fn(LinkSettings) -> OpenLink + 'static, read_back: ReadBack) -> Self {
-        let dir = TempDir::new().unwrap();
-        let settings = LinkSettings {
-            dir: dir.path().to_owned(),
-            waker: Arc::new(NoWaker),
-            parameters: ParameterValues::NONE,
-            texts: ParameterTexts::default(),
-        };
-        let program = ServerProgram::new(1, &CONFIG).with_link(move || open(settings.clone()));
-        let mut cluster = Cluster::new(1);
-        let server = cluster.add("server", Box::new(program));
-
-        let mut rig = Self {
-            cluster,
-            server,
-            dir,
-            read_back,
-            writes: 0,
-        };
+    fn with_files(links: Links, read_back: ReadBack) -> Self {
+        let mut rig = Self::start(links, &[]);
+        rig.witness = Some(Witness::Files(read_back));
         rig.write();
         rig.assert_copied();
         rig
     }
 
-    /// Runs commands on one connection. Returns the text of the last reply.
+    fn start(links: Links, directives: &[&str]) -> Self {
+        let mut cluster = Cluster::new(1);
+        let server = cluster.add("server", links.program(1, "", directives));
+        Self {
+            cluster,
+            server,
+            witness: None,
+            writes: 0,
+            followers: 0,
+            links,
+        }
+    }
+
     fn run(&mut self, lines: &[&str]) -> String {
+        self.run_on(self.server, lines)
+    }
+
+    /// Runs commands on one connection. Returns the text of the last reply.
+    fn run_on(&mut self, node: NodeId, lines: &[&str]) -> String {
         let commands = Vec::from_iter(lines.iter().map(|line| Vec::from_iter(line.split(' '))));
-        let replies = self.cluster.ask_all(self.server, &commands).unwrap();
+        let replies = self.cluster.ask_all(node, &commands).unwrap();
         let has_failed = replies.iter().any(|reply| matches!(reply, Value::Error(_)));
         assert!(!has_failed, "{lines:?}: {replies:?}");
         replies.last().unwrap().text()
@@ -138,45 +245,67 @@ impl Rig {
     }
 
     fn info(&mut self) -> Info {
-        Info::new(self.run(&["INFO replication stats"]))
+        self.info_of(self.server)
+    }
+
+    fn info_of(&mut self, node: NodeId) -> Info {
+        Info::new(self.run_on(node, &["INFO replication stats"]))
     }
 
     fn field(&mut self, name: &str) -> String {
         self.info().parse(name).expect("the field exists")
     }
 
-    /// With `None`, it waits until the field is gone. The deadline is in real time, because the link may have threads.
-    fn await_field(&mut self, name: &str, value: Option<&str>) {
-        let reached = until(&format!("{name}: {value:?}"), || {
+    /// Lets simulated and real time pass until `holds`. The second is for the threads of a link.
+    fn await_that(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        for look in 1..=LOOKS_MAX {
             self.cluster.run_for(LOOK);
-            Ok((self.info().get(name) == value).then_some(()))
+            if holds(self) {
+                return;
+            }
+
+            thread::sleep(PAUSE);
+            if look.is_multiple_of(LOOKS_PER_SYNC) {
+                let mut file = File::create(self.links.dir.path().join("conformance.tmp")).unwrap();
+                file.write_all(b"waiting").unwrap();
+                file.sync_all().unwrap();
+            }
+        }
+        panic!("gave up waiting until {what}\n{}", self.cluster.event_log());
+    }
+
+    /// With `None`, it waits until the field is gone.
+    fn await_field(&mut self, name: &str, value: Option<&str>) {
+        self.await_that(&format!("{name} is {value:?}"), |rig| {
+            rig.info().get(name) == value
         });
-        assert!(reached.is_ok(), "{reached:?}\n{}", self.cluster.event_log());
+    }
+
+    fn await_acknowledged(&mut self) {
+        let what = "the link acknowledges all changes (rules 1 and 2 of `ReplicationLink`)";
+        self.await_that(what, |rig| {
+            let info = rig.info();
+            // A stream without bytes has nothing to acknowledge, even before the snapshot is stored.
+            info.get("master_repl_offset") != Some("0")
+                && info.get("replication_log_behind_bytes") == Some("0")
+        });
     }
 
     /// Waits until the link has acknowledged everything. What it has stored must then be the dataset.
     fn assert_copied(&mut self) {
-        let acknowledged = until("the link acknowledges all changes", || {
-            self.cluster.run_for(LOOK);
-            // A stream without bytes has nothing to acknowledge, even before the snapshot is stored.
-            let has_stream = self.field("master_repl_offset") != "0";
-            Ok(
-                (has_stream && self.info().get("replication_log_behind_bytes") == Some("0"))
-                    .then_some(()),
-            )
-        });
-        assert!(
-            acknowledged.is_ok(),
-            "{acknowledged:?}\n{}",
-            self.cluster.event_log()
-        );
+        self.await_acknowledged();
 
-        let stored = (self.read_back)(self.dir.path()).unwrap();
-        assert_eq!(
-            digest_of(&stored),
-            self.run(&["DEBUG DIGEST"]),
-            "the link has stored other data"
-        );
+        match self.witness.unwrap() {
+            Witness::Files(read_back) => {
+                let stored = read_back(self.links.dir.path()).unwrap();
+                assert_eq!(
+                    digest_of(&stored),
+                    self.run(&["DEBUG DIGEST"]),
+                    "the link has stored other data"
+                );
+            }
+            Witness::Follower(follower) => self.assert_follows(follower),
+        }
         assert_eq!(self.info().get("replication_log_problem"), None);
     }
 }
