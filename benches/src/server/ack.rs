@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use anyhow::{Result, ensure};
-use dovetail_seam::replication::{AckPolicyEntry, LINK_HOST};
+use dovetail_seam::replication::{AckPolicyEntry, LINK_HOST, LinkEntry};
 use dovetail_server::Backends;
 
 use super::systems::{Kind, System};
@@ -66,12 +66,23 @@ pub(crate) fn names(backends: &Backends) -> Vec<String> {
     names
 }
 
-/// The outside link and the `replication-mode` that the value of `ack` selects for this system, if it has such a link.
-pub(super) fn link_and_mode(system: &System) -> Option<(&str, &str)> {
-    let ack = of(system)?;
+/// The outside link and the `replication-mode` that this value of `ack` selects, if it names such a link.
+pub(crate) fn link_in(ack: &str) -> Option<(&'static LinkEntry, &str)> {
     let (name, mode) = ack.split_once(WITH_POLICY).unwrap_or((ack, "async"));
     let mut links = plugins::backends().links().iter();
-    links.any(|link| link.name == name).then_some((name, mode))
+    Some((links.find(|link| link.name == name)?, mode))
+}
+
+/// [`link_in`] the value of `ack` for this system.
+pub(crate) fn link_and_mode(system: &System) -> Option<(&'static LinkEntry, &str)> {
+    link_in(of(system)?)
+}
+
+/// The system with the options for its outside link, if it has one.
+pub(super) fn with_link(system: &System) -> System {
+    let options = link_and_mode(system)
+        .map(|(link, mode)| ["--replication-link", link.name, "--replication-mode", mode]);
+    system.with_options(options.into_iter().flatten())
 }
 
 /// Gives each system a copy for each value of `ack`, if the parameter has any. A null responder has nothing to replicate.
@@ -171,7 +182,7 @@ pub(crate) fn configured(system: &System, replicas: usize) -> Result<System> {
     );
     ensure!(
         route(system) == Route::Direct,
-        "not supported: Sentinel does not promote the followers of a link"
+        "not supported: Sentinel does not promote the followers of the replication log"
     );
     let mode = match of(system) {
         None | Some("async" | WAIT) => return Ok(system.clone()),

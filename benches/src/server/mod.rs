@@ -9,6 +9,7 @@ pub(crate) mod broker;
 mod cluster;
 mod counters;
 mod deployment;
+pub(crate) mod followers;
 pub(crate) mod initial_keys;
 mod lease;
 mod peers;

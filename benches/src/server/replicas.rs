@@ -9,18 +9,18 @@ use std::ops::RangeInclusive;
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_seam::replication::LINK_HOST;
+use anyhow::{Result, bail, ensure};
+use dovetail_testkit::process::TempDir;
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_testkit::{Cluster, Members, Node, Replicated, eventually};
 
 use super::ack::{self, Route};
-use super::broker;
 use super::process::Server;
 use super::setup::Setup;
 use super::systems::{Kind, System};
 use super::testbed::Testbed;
-use crate::load::{Client, wait_until};
+use super::{broker, followers};
+use crate::load::Client;
 use crate::record::Row;
 
 /// The note of a mode that guarantees to keep acknowledged writes.
@@ -31,8 +31,6 @@ pub(crate) const UNDELAYED: &str = "`delay` does not apply, and no data in fligh
 /// The option that starts a full resync at once, without waiting for more replicas.
 pub(crate) const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
-/// How long a link may take to reach its broker.
-const LINK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A follower that gets nothing for so long, beyond the delay of the network, counts as having all that it can get.
 const QUIET: Duration = Duration::from_millis(30);
 
@@ -47,6 +45,8 @@ pub(crate) struct Replicas {
     is_linearizable: bool,
     network: Network,
     _emulated_broker: Option<Server>,
+    /// The folder that the servers share for an outside link.
+    link_folder: Option<TempDir>,
 }
 
 #[derive(Debug)]
@@ -121,11 +121,7 @@ impl Replicas {
                 let options = ["--replication-log", url, "--replication-log-name", &name];
                 for_all(system.with_options(options))
             }
-            (Route::Outside, _) => {
-                let (link, mode) = ack::link_and_mode(system).expect("this route has a link");
-                let options = ["--replication-link", link, "--replication-mode", mode];
-                for_all(system.with_options(options))
-            }
+            (Route::Outside, _) => for_all(ack::with_link(system)),
         };
         Ok(Some(Self {
             nodes: Vec::new(),
@@ -136,6 +132,7 @@ impl Replicas {
             is_linearizable: false,
             network,
             _emulated_broker: emulated_broker,
+            link_folder: None,
         }))
     }
 
@@ -151,7 +148,13 @@ impl Replicas {
                 replicas.insert(0, primary);
                 self.start_members(replicas)?
             }
-            Route::Log | Route::Outside => start_followers(primary, replicas)?,
+            Route::Log => followers::start(primary, replicas)?,
+            Route::Outside => {
+                let folder =
+                    followers::share_folder(&self.of_primary, testbed, &mut primary, &mut replicas);
+                self.link_folder = Some(folder?);
+                followers::start(primary, replicas)?
+            }
         };
         if matches!(self.route, Route::Direct | Route::Members) {
             await_writes(&group)?;
@@ -204,7 +207,7 @@ impl Replicas {
     }
 
     pub(crate) fn have_outside_link(&self) -> bool {
-        self.route == Route::Outside
+        self.link_folder.is_some()
     }
 
     /// Drops what the primary has sent and what has not arrived yet, and lets nothing more through.
@@ -255,7 +258,7 @@ impl Replicas {
         best.run("REPLICAOF NO ONE")?;
         if self.route == Route::Log {
             // The log accepts a new primary only when that has read all of it.
-            await_publishing(best)?;
+            followers::await_publishing(best)?;
         }
         Ok(Some(best))
     }
@@ -277,7 +280,7 @@ impl Replicas {
         }
 
         // A link stays up without its primary.
-        let before = offset(replica)?;
+        let before = followers::settled_offset(replica)?;
         thread::sleep(QUIET + self.network.delay.unwrap_or_default());
         ensure!(offset(replica)? == before, "a replica still gets changes");
         Ok(before)
@@ -298,50 +301,6 @@ fn ensure_fit_for_cluster(system: &System, setup: &Setup) -> Result<()> {
         "not supported: the nodes of a cluster find each other by gossip, and would bypass the proxies of `delay`"
     );
     Ok(())
-}
-
-/// Starts a primary that writes to a link, and servers that follow it, if the link allows that.
-fn start_followers(mut primary: Node, mut replicas: Vec<Node>) -> Result<Replicated> {
-    primary.restart()?;
-    await_publishing(&primary)?;
-
-    let link = format!("{LINK_HOST} 0");
-    for replica in &mut replicas {
-        // A follower that started as a primary would compete for the link.
-        replica.set_option("replicaof", &link);
-        replica.restart()?;
-        // Unlike the directive, the command says if the link has no upstream.
-        if replica
-            .client()?
-            .say(&format!("REPLICAOF {link}"))?
-            .is_error()
-        {
-            let replicas = Vec::new();
-            return Ok(Replicated { primary, replicas });
-        }
-    }
-    for replica in &replicas {
-        replica.await_field("master_link_status", "up")?;
-    }
-    Ok(Replicated { primary, replicas })
-}
-
-/// Waits until the link of a primary takes its changes.
-fn await_publishing(primary: &Node) -> Result<()> {
-    let mut client = Client::connect(primary)?;
-    let mut problem = String::new();
-    let waited = wait_until(
-        LINK_TIMEOUT,
-        "the state of its link is not 'publishing'",
-        || {
-            let info = client.info("replication")?;
-            info.field("replication_log_problem")
-                .unwrap_or("the primary is not ready")
-                .clone_into(&mut problem);
-            Ok(info.field("replication_log_state") == Some("publishing"))
-        },
-    );
-    waited.context(problem)
 }
 
 /// Waits until a write reaches all replicas. A primary may begin to send changes only some time after a full resync.

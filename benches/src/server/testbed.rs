@@ -109,11 +109,16 @@ impl Testbed {
 
     /// Starts a primary without data, on the servers' core. It begins a full resync without a delay.
     pub(crate) fn primary(&self, system: &System) -> Result<Node> {
-        let system = system.with_options(NO_SYNC_DELAY);
-        let mut node = system.node(self.scratch()?, self.pinning.server)?;
+        let mut node = self.stopped_primary(system)?;
         node.restart()?;
-        self.note(&system, &node)?;
+        self.note(&system.with_options(NO_SYNC_DELAY), &node)?;
         Ok(node)
+    }
+
+    /// The node of [`Self::primary`], which does not run yet.
+    pub(super) fn stopped_primary(&self, system: &System) -> Result<Node> {
+        let system = system.with_options(NO_SYNC_DELAY);
+        system.node(self.scratch()?, self.pinning.server)
     }
 
     /// Nodes that do not run yet. They get the generator's core, so that they do not disturb the primary.

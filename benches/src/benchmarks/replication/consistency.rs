@@ -3,7 +3,8 @@
 //! The replicas and the sentinels reach the first primary through a proxy, which can cut it off. Clients reach all
 //! servers directly, so both sides of the cut have some.
 //!
-//! Sentinel does not manage a linearizable shard. There, the benchmark promotes a replica itself, as an operator would.
+//! Sentinel manages neither a linearizable shard nor the followers of an outside link. There, the benchmark promotes a
+//! replica itself, as an operator would. A link makes its own connections, so it gets no proxy.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -11,23 +12,29 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dovetail_history::{
     Anomaly, Clients, Generator, Habits, History, Record, Verdict, Violation, Workload,
 };
+use dovetail_testkit::process::TempDir;
 use dovetail_testkit::proxy::{Direction, Proxy, ProxyConditions};
 use dovetail_testkit::{Node, Replicated};
 
-use super::sentinels::{self, DOWN_AFTER, SENTINELS};
-use super::{PARALLEL, measure_in_steps};
+use super::modes::TIMEOUT;
+use super::sentinels::{self, DOWN_AFTER, SENTINELS, down_after};
+use super::{KILL, PARALLEL, PAUSE, measure_in_steps};
 use crate::benchmarks::common::{CORES, SECONDS};
+use crate::load::wait_until;
 use crate::measure::Latencies;
-use crate::parameters::{Millis, Only, Parameter, Scenario, parameters};
+use crate::parameters::{
+    Millis, Only, Parameter, Parameters, Scenario, number, parameters, values_of,
+};
 use crate::record::row::{Span, Timeline};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::ack::{self, ACK, REPLICAS};
-use crate::server::replicas::{addr_of, await_writes, is_linearizable};
+use crate::server::followers;
+use crate::server::replicas::{UNDELAYED, addr_of, await_writes, is_linearizable};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "consistency",
@@ -57,6 +64,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         ("appendonly", Only::Never),
         ("replica-announce-port", Only::Never),
     ],
+    need,
     ..Benchmark::DEFAULT
 };
 
@@ -94,12 +102,12 @@ const READ_LATENCY: Metric =
     Metric::lower_is_better("p50 read latency before the fault", Unit::Millis);
 
 const CUT: &str = "cut";
-const KILL: &str = "kill";
-const PAUSE: &str = "pause";
 const MIXED: &str = "mixed";
 
 /// The time before the fault, in which the latencies are measured.
 const CALM: Duration = Duration::from_secs(1);
+/// A link gets its fault only after so many acknowledged writes, because it can lose no others.
+const WRITES_BEFORE_FAULT: usize = 50;
 /// The pause of a client after each operation.
 const CLIENT_PAUSE: Duration = Duration::from_millis(2);
 /// Availability is the share of periods of this many microseconds in which an operation succeeds.
@@ -111,17 +119,65 @@ const SPANS_MAX: usize = 8;
 
 struct Shard {
     group: Replicated,
-    uplink: Proxy,
-    /// Empty for a linearizable shard.
-    sentinels: Vec<Node>,
+    transport: Transport,
     /// Whether a write needs WAIT.
     waits: bool,
     seed: u64,
 }
 
+/// How the changes reach the replicas.
+enum Transport {
+    Direct {
+        uplink: Proxy,
+        /// Empty for a linearizable shard.
+        sentinels: Vec<Node>,
+    },
+    Link {
+        _folder: TempDir,
+    },
+}
+
+fn need(params: &Parameters, param: &str, value: &str) -> Option<String> {
+    let mut acks = values_of(params, ACK.name).iter();
+    let is_delay = param == DELAY.name && number(value) != Some(0.0);
+    (is_delay && acks.all(|ack| ack::link_in(ack).is_some()))
+        .then(|| "an ack without a link, whose own connections bypass the proxy".to_owned())
+}
+
+fn start(trial: Trial<'_>, row: &mut Row) -> Result<Shard> {
+    let (group, transport) = match ack::link_and_mode(trial.system) {
+        Some(_) => start_with_link(trial, row)?,
+        None => start_direct(trial)?,
+    };
+    Ok(Shard {
+        group,
+        transport,
+        waits: ack::waits(trial.system),
+        seed: trial.seed,
+    })
+}
+
+/// Starts a primary and its followers. They have no AOF, so only the link keeps their data.
+fn start_with_link(trial: Trial<'_>, row: &mut Row) -> Result<(Replicated, Transport)> {
+    ensure!(
+        trial.get(FAULT) != CUT,
+        "not supported: a link's own connections would bypass the cut. Use fault=kill or fault=pause"
+    );
+    ensure!(
+        down_after(trial.scenario) < trial.get(SECONDS),
+        "no follower would be promoted: lower `down-after`, or raise `seconds`"
+    );
+    if !trial.get(DELAY).is_zero() {
+        row.note(UNDELAYED);
+    }
+
+    let (group, folder) = followers::start_for_failover(trial.system, trial.testbed, row)?;
+    Ok((group, Transport::Link { _folder: folder }))
+}
+
 /// Starts a primary, its replicas and the sentinels. They reach the primary through a proxy, which
 /// can delay or cut their connections.
-fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
+fn start_direct(trial: Trial<'_>) -> Result<(Replicated, Transport)> {
     let system = &ack::configured(trial.system, REPLICAS)?.with_options(["--appendonly", "yes"]);
     let mut primary = trial.testbed.primary(system)?;
     let uplink = Proxy::with_delay(primary.port(), trial.get(DELAY))?;
@@ -139,13 +195,44 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
     } else {
         sentinels::start(trial, &group, SENTINELS)?.nodes
     };
-    Ok(Shard {
-        group,
-        uplink,
-        sentinels,
-        waits: ack::waits(system),
-        seed: trial.seed,
-    })
+    Ok((group, Transport::Direct { uplink, sentinels }))
+}
+
+impl Transport {
+    fn sentinels(&self) -> &[Node] {
+        match self {
+            Self::Direct { sentinels, .. } => sentinels,
+            Self::Link { .. } => &[],
+        }
+    }
+
+    /// Begins or ends a cut.
+    fn silence(&self, silent: bool) {
+        let conditions = ProxyConditions {
+            silent,
+            ..ProxyConditions::default()
+        };
+        if let Self::Direct { uplink, .. } = self {
+            uplink.set(Direction::FromServer, conditions);
+            uplink.set(Direction::ToServer, conditions);
+        }
+    }
+
+    /// Makes one of `replicas` the primary of the others. Returns the command with which a server follows it.
+    fn promote(&self, replicas: &[Node]) -> Result<String> {
+        if let Self::Link { .. } = self {
+            followers::promote(replicas)?;
+            return Ok(followers::replicaof());
+        }
+
+        let successor = replicas[0].public_address();
+        let replicaof = format!("REPLICAOF {} {}", successor.ip(), successor.port());
+        replicas[0].run("REPLICAOF NO ONE")?;
+        for replica in &replicas[1..] {
+            replica.run(&replicaof)?;
+        }
+        Ok(replicaof)
+    }
 }
 
 impl Shard {
@@ -168,44 +255,45 @@ impl Shard {
         let clients = Clients::start(&addrs, Generator::new(self.seed, &workloads), habits);
         thread::sleep(CALM);
 
-        let silence = |silent| {
-            let conditions = ProxyConditions {
-                silent,
-                ..ProxyConditions::default()
-            };
-            self.uplink.set(Direction::FromServer, conditions);
-            self.uplink.set(Direction::ToServer, conditions);
-        };
+        let has_link = matches!(self.transport, Transport::Link { .. });
+        if has_link {
+            wait_until(TIMEOUT, "too few writes are acknowledged", || {
+                Ok(clients.writes_since(0) >= WRITES_BEFORE_FAULT)
+            })?;
+        }
+
         let fault = scenario.get(FAULT);
         match fault {
-            CUT => silence(true),
+            CUT => self.transport.silence(true),
             PAUSE => primary.pause()?,
+            // Until the process has ended, a write that it has begun can still reach the log.
+            _ if has_link => primary.crash()?,
             _ => primary.send_kill()?,
         }
 
         let begin = clients.now();
         let length = scenario.get(SECONDS);
-        let down_after = Duration::from_millis(scenario.get(DOWN_AFTER).into());
-        let promotes = self.sentinels.is_empty() && down_after < length;
         let end = Instant::now() + length;
-        if promotes {
-            thread::sleep(down_after);
-            promote_first(&replicas)?;
+        let mut demotion = None;
+        if self.transport.sentinels().is_empty() && down_after(scenario) < length {
+            thread::sleep(down_after(scenario));
+            demotion = Some(self.transport.promote(&replicas)?);
         }
         thread::sleep(end.saturating_duration_since(Instant::now()));
         let during = begin..clients.now();
 
         match fault {
-            CUT => silence(false),
+            CUT => self.transport.silence(false),
             PAUSE => primary.resume()?,
+            _ if has_link => followers::restart_as_follower(&mut primary)?,
             _ => primary.restart()?,
         }
-        if promotes {
-            primary.follow(replicas[0].public_address())?;
+        if let Some(replicaof) = demotion {
+            primary.run(&replicaof)?;
         }
 
         // Sentinel waits for four of these periods before it makes a replica of the old primary.
-        for sentinel in &self.sentinels {
+        for sentinel in self.transport.sentinels() {
             sentinel
                 .client()?
                 .say("SENTINEL DEBUG PUBLISH-PERIOD 200 INFO-PERIOD 500")?;
@@ -214,16 +302,6 @@ impl Shard {
         primary.server_mut()?.assert_alive()?;
         Ok((history?, during))
     }
-}
-
-/// Makes the first of `replicas` the primary of the others.
-fn promote_first(replicas: &[Node]) -> Result<()> {
-    let successor = &replicas[0];
-    successor.run("REPLICAOF NO ONE")?;
-    for replica in &replicas[1..] {
-        replica.follow(successor.public_address())?;
-    }
-    Ok(())
 }
 
 /// Records a history with a fault, and reports its anomalies, latencies and availability.

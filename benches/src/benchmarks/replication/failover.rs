@@ -2,6 +2,8 @@
 //!
 //! The steps are the events that the sentinels publish. A
 //! client asks the sentinels for the primary's address, sends a write there, and repeats this until it is accepted.
+//!
+//! Sentinel cannot find the followers of an outside link. There, the benchmark waits for `down-after`, and promotes one.
 
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -9,16 +11,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_testkit::node::logs;
+use dovetail_testkit::process::TempDir;
 use dovetail_testkit::{Node, Replicated, Sentinels};
 
-use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS};
-use super::{PARALLEL, measure_in_steps};
+use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS, down_after};
+use super::{KILL, PARALLEL, PAUSE, measure_in_steps};
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, texts, wait_until};
-use crate::parameters::{Only, parameters};
+use crate::parameters::{Only, Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::ack::{self, ACK, REPLICAS};
+use crate::server::followers;
 use crate::server::replicas::{await_writes, is_linearizable};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
@@ -26,11 +31,14 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Failover time with three sentinels",
     text: "A primary with two replicas is killed. All times count from the kill. The downtime ends when a write \
         succeeds for a client that asks the sentinels for the address.",
-    params: parameters![DOWN_AFTER, ACK, PARALLEL, CORES],
+    params: parameters![DOWN_AFTER, FAULT, ACK, PARALLEL, CORES],
     rounds: 5,
     measure: |round| {
         ack::split_systems(round)?;
-        measure_in_steps(round, start, fail_over)
+        measure_in_steps(round, start, |shard, row| match shard {
+            Shard::Watched(shard) => fail_over(shard, row),
+            Shard::Linked { mut group, _folder } => promote_follower(&mut group, row),
+        })
     },
     directives: &[
         ack::MODE,
@@ -39,6 +47,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ],
     ..Benchmark::DEFAULT
 };
+
+const FAULT: Parameter<Option<&str>> = Parameter::new(
+    "fault",
+    "",
+    "what happens to the primary; unless given, it is killed",
+)
+.one_of(|| vec![KILL, PAUSE]);
 
 pub(crate) const DOWNTIME: Metric = Metric::lower_is_better("write downtime", Unit::Millis);
 const AFTER_SUSPICION: Metric =
@@ -62,7 +77,13 @@ const PING_PERIOD: Duration = Duration::from_secs(1);
 /// How long the sentinels may take to finish the failover.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Shard {
+enum Shard {
+    Watched(WatchedShard),
+    Linked { group: Replicated, _folder: TempDir },
+}
+
+/// A shard with sentinels.
+struct WatchedShard {
     group: Replicated,
     sentinels: Sentinels,
     /// The share of a PING period to wait before the kill. The time until detection depends on when in this period the
@@ -75,7 +96,12 @@ struct Shard {
 /// The metric of a step, and when a sentinel has reported its end.
 type Event = (Metric, Instant);
 
-fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
+fn start(trial: Trial<'_>, row: &mut Row) -> Result<Shard> {
+    if ack::link_and_mode(trial.system).is_some() {
+        let (group, _folder) = followers::start_for_failover(trial.system, trial.testbed, row)?;
+        return Ok(Shard::Linked { group, _folder });
+    }
+
     let system = &ack::configured(trial.system, REPLICAS)?;
     let group = trial.testbed.replicated(system, REPLICAS)?;
     await_writes(&group)?;
@@ -86,17 +112,52 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Shard> {
     let sentinels = sentinels::start(trial, &group, SENTINELS)?;
     // The seed grows by one with each round. Multiples of the golden ratio cover the period evenly, even in few rounds.
     let phase = trial.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as f64 / u64::MAX as f64;
-    Ok(Shard {
+    Ok(Shard::Watched(WatchedShard {
         group,
         sentinels,
         phase,
         waits: ack::waits(trial.system),
-    })
+    }))
 }
 
-/// Kills the primary, and reports the time until a new one accepts writes, step by step.
-fn fail_over(mut shard: Shard, row: &mut Row) -> Result<()> {
-    let down_after = Duration::from_millis(row.scenario.get(DOWN_AFTER).into());
+/// Kills or pauses the primary, and returns when.
+fn fail(primary: &mut Node, row: &Row) -> Result<Instant> {
+    let begin = Instant::now();
+    match row.scenario.get(FAULT) {
+        Some(PAUSE) => primary.pause()?,
+        _ => primary.send_kill()?,
+    }
+    Ok(begin)
+}
+
+/// Fails the primary of a link, and reports the time until a promoted follower has acknowledged a write.
+fn promote_follower(group: &mut Replicated, row: &mut Row) -> Result<()> {
+    Client::connect(&group.primary)?.call(&["SET", "before", "failover"])?;
+    let begin = fail(&mut group.primary, row)?;
+    let millis = || begin.elapsed().as_secs_f64() * 1e3;
+
+    thread::sleep(down_after(&row.scenario));
+    let detected = millis();
+    let successor = followers::promote(&group.replicas)?;
+    let promoted = millis();
+
+    let mut client = Client::connect(successor)?;
+    let written = wait_until(TIMEOUT, "the new primary accepts no write", || {
+        Ok(!client.ask(&["SET", "after", "failover"])?.is_error())
+    });
+    let downtime = millis();
+    written.with_context(|| logs([successor]))?;
+
+    row.put(DOWNTIME, downtime);
+    row.put(DETECTED, detected);
+    row.put(PROMOTED, promoted);
+    row.put(AFTER_DETECTION, downtime - detected);
+    Ok(())
+}
+
+/// Fails the primary, and reports the time until a new one accepts writes, step by step.
+fn fail_over(mut shard: WatchedShard, row: &mut Row) -> Result<()> {
+    let down_after = down_after(&row.scenario);
     let (sender, events) = channel();
     let mut clients = Vec::new();
     for sentinel in &shard.sentinels.nodes {
@@ -106,8 +167,7 @@ fn fail_over(mut shard: Shard, row: &mut Row) -> Result<()> {
 
     thread::sleep(PING_PERIOD.min(down_after).mul_f64(shard.phase));
     let old = shard.group.primary.public_address();
-    let begin = Instant::now();
-    shard.group.primary.send_kill()?;
+    let begin = fail(&mut shard.group.primary, row)?;
     wait_until(
         TIMEOUT + down_after,
         "no new primary accepts writes",

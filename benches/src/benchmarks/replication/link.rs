@@ -14,11 +14,12 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::modes::{PROBE_PAUSE_MAX, RATE, THROUGHPUT, TIMEOUT, median_ms};
 use crate::benchmarks::common::{CLIENTS, SECONDS};
-use crate::load::{Acknowledged, Client, Fields, Worker, Writers};
+use crate::load::{Acknowledged, Client, Fields, Worker, Writers, wait_until};
 use crate::measure::Latencies;
 use crate::record::{Metric, Row, Unit};
 use crate::round::Trial;
 use crate::server::Deployment;
+use crate::server::replicas::offset;
 
 pub(crate) const LINK_ACK: Metric =
     Metric::lower_is_better("p50 time until the link acknowledges", Unit::Millis);
@@ -26,7 +27,7 @@ pub(crate) const LINK_ACK: Metric =
 /// The pause between two looks at the link's offset.
 const POLL_PAUSE: Duration = Duration::from_micros(20);
 
-/// Adds the figures of the link of `primary` to the row. The link has caught up when this returns.
+/// Adds the figures of the link of `primary` to the row. The link and its followers have caught up when this returns.
 pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let (clients, rate) = (scenario.get(CLIENTS), scenario.get(RATE));
@@ -51,7 +52,16 @@ pub(super) fn measure(trial: Trial<'_>, primary: &Deployment, row: &mut Row) -> 
         }
         row.put(THROUGHPUT, written.recorder.per_second());
     }
-    time_until_acknowledged(&mut probe).map(drop)
+    time_until_acknowledged(&mut probe)?;
+
+    let end = offset(&mut probe)?;
+    for follower in &primary.replicas()?.nodes {
+        let mut client = Client::connect(follower)?;
+        wait_until(TIMEOUT, "a follower has not caught up", || {
+            Ok(offset(&mut client)? >= end)
+        })?;
+    }
+    Ok(())
 }
 
 fn times_until_acknowledged(probe: &mut Client, length: Duration, seed: u64) -> Result<Latencies> {

@@ -1,13 +1,20 @@
 //! The sentinels of `failover` and `consistency`.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result};
 use dovetail_testkit::{Replicated, Sentinels};
 
-use crate::parameters::Parameter;
+use crate::parameters::{Parameter, Scenario};
 use crate::round::Trial;
 
 pub(crate) const DOWN_AFTER: Parameter<u32> =
     Parameter::new("down-after", "1k", "Sentinel's down-after-milliseconds");
+
+/// How long a primary is down before it is replaced, by the sentinels or by the benchmark.
+pub(super) fn down_after(scenario: &Scenario) -> Duration {
+    Duration::from_millis(scenario.get(DOWN_AFTER).into())
+}
 
 pub(super) const SENTINELS: usize = 3;
 
