@@ -1,94 +1,89 @@
-//! A replication link: how changes travel to other programs. `docs/writing-a-link.md` explains it.
+//! A replication link: a log that other servers can follow. `docs/writing-a-link.md` explains it.
 
-use dovetail_bench::backends::replication::on_thread;
+use dovetail_bench::backends::replication::{read_on_thread, store_on_threads};
 use dovetail_bench::seam::parameters::Parameter;
 use dovetail_bench::seam::replication::{Feed, LinkEntry, LinkSettings, Piece, ReplicationLink};
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
-/// A snapshot and the commands after it, which another program can follow.
-pub(crate) const FILE: &str = "changes.aof";
-/// The name of that file until its snapshot is complete.
-const DRAFT: &str = "changes.tmp";
-
+pub(crate) const FOLDER: Parameter =
+    Parameter::shared_folder("folder", "changes", "the folder of the log");
 const PAUSE: Parameter = Parameter::integer(
     "pause",
     0,
     0..=100_000,
-    "the least microseconds between two fsyncs of changes",
+    "the least microseconds between two pieces of changes",
 );
+/// The pieces in flight. With more, `store` would have to wait for the piece before its own.
+const WINDOW: usize = 1;
+const REPLACED: &str = "another primary has taken the log over";
 
 /// The name is the value of `replication-link`, and the one in `replication ack=to-file`.
-pub(crate) const ENTRY: LinkEntry = LinkEntry::new("to-file", open).with_parameters(&[PAUSE]);
+pub(crate) const ENTRY: LinkEntry =
+    LinkEntry::new("to-file", open).with_parameters(&[FOLDER, PAUSE]);
 
-/// Starts a thread that writes the file. While the disk is slow or full, changes wait in the server's backlog.
+/// While the disk is slow or full, changes wait in the server's backlog.
 fn open(settings: LinkSettings) -> io::Result<Box<dyn ReplicationLink>> {
-    let mut files = ToFile {
-        dir: settings.dir,
-        pause: Duration::from_micros(settings.parameters.get_integer(PAUSE).into()),
-        next_sync: Instant::now(),
-        draft: None,
-        current: None,
-    };
-    let store = on_thread(Arc::clone(&settings.waker), move |piece| files.store(piece))?;
-    Ok(Box::new(Feed::new(settings.waker, store)))
-}
-
-struct ToFile {
-    dir: PathBuf,
-    pause: Duration,
-    next_sync: Instant,
-    draft: Option<Output>,
-    current: Option<Output>,
-}
-
-impl ToFile {
-    /// `Ok` acknowledges the piece, so it must be on disk by then.
-    fn store(&mut self, piece: &Piece) -> io::Result<()> {
-        match (piece, &mut self.draft, &mut self.current) {
-            (Piece::SnapshotStart, draft, _) => {
-                *draft = Some(Output::create(&self.dir.join(DRAFT))?);
-            }
-            (Piece::Snapshot(bytes), Some(draft), _) => draft.append(bytes)?,
-            (Piece::SnapshotEnd(_), draft, current) => {
-                // If only the fsync has failed, this piece comes again after the rename.
-                if draft.is_some() {
-                    fs::rename(self.dir.join(DRAFT), self.dir.join(FILE))?;
-                    *current = draft.take();
-                }
-                File::open(&self.dir)?.sync_all()?;
-            }
-            (Piece::Changes { commands, .. }, ..) if commands.is_empty() => {}
-            (Piece::Changes { commands, .. }, _, Some(current)) => {
-                thread::sleep(self.next_sync.saturating_duration_since(Instant::now()));
-                current.append(commands)?;
-                self.next_sync = Instant::now() + self.pause;
-            }
-            _ => unreachable!("a feed begins with a snapshot"),
+    let folder = create_folder(&settings)?;
+    let pause = Duration::from_micros(settings.parameters.get_integer(PAUSE).into());
+    let (target, mut next_store) = (folder.clone(), Instant::now());
+    let store_with_pause = move |number, piece: &Piece| {
+        if let Piece::Changes { .. } = piece {
+            thread::sleep(next_store.saturating_duration_since(Instant::now()));
         }
+        store(&target, number, piece)?;
+        next_store = Instant::now() + pause;
         Ok(())
+    };
+
+    let waker = settings.waker;
+    let consumer = store_on_threads(Arc::clone(&waker), WINDOW, store_with_pause)?;
+    let reader = read_on_thread(Arc::clone(&waker), move |number| read(&folder, number))?;
+    let feed = Feed::numbered(waker, WINDOW, consumer).with_followers(reader);
+    Ok(Box::new(feed))
+}
+
+pub(crate) fn create_folder(settings: &LinkSettings) -> io::Result<PathBuf> {
+    let folder = settings.dir.join(settings.texts.get(FOLDER));
+    fs::create_dir_all(&folder)?;
+    File::open(folder.join(".."))?.sync_all()?;
+    Ok(folder)
+}
+
+/// Gives the piece a file of its own, unless its number is taken. `Ok` acknowledges it, so it must be on disk by then.
+pub(crate) fn store(folder: &Path, number: u64, piece: &Piece) -> io::Result<()> {
+    let (path, message) = (folder.join(number.to_string()), piece.encode());
+    let draft = folder.join(format!("{:x}.tmp", RandomState::new().hash_one(number)));
+
+    // A hard link appears with all its content, and never replaces a file.
+    let linked = write_new(&draft, &message).and_then(|()| fs::hard_link(&draft, &path));
+    let removed = fs::remove_file(&draft);
+    match linked {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        // If only a later step has failed, the same piece comes again.
+        Err(_) if fs::read(&path)? != message => Err(io::Error::other(REPLACED)),
+        _ => removed.and_then(|()| File::open(folder)?.sync_all()),
     }
 }
 
-struct Output {
-    file: File,
-    len: u64,
+fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create_new(path)?;
+    file.write_all(bytes)?;
+    file.sync_data()
 }
 
-impl Output {
-    fn create(path: &Path) -> io::Result<Self> {
-        File::create(path).map(|file| Self { file, len: 0 })
-    }
-
-    /// A piece that fails comes again, and then overwrites the part of it that was written.
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, self.len)?;
-        self.file.sync_data()?;
-        self.len += bytes.len() as u64;
-        Ok(())
+/// Returns the piece with this number, or none after a pause.
+pub(crate) fn read(folder: &Path, number: u64) -> io::Result<Vec<Piece>> {
+    match fs::read(folder.join(number.to_string())) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            thread::sleep(Duration::from_millis(1));
+            Ok(Vec::new())
+        }
+        message => Ok(vec![Piece::decode(&message?)?]),
     }
 }

@@ -8,6 +8,7 @@
 //!     cargo run --release -- eviction
 //!     cargo run --release -- replication
 //!     cargo run --release -- replication ack=to-file,to-file+link pause=0,1000,5000
+//!     cargo run --release -- consistency server=dovetail ack=to-file+link,hasty+link fault=kill,pause
 //!     cargo run --release -- miss-ratio policy=lru,two-choices trace=web12
 //!     cargo run --release -- requests server=dovetail workload=set link=none,to-file
 //!     cargo run --release -- tiering cold=log,slots
@@ -30,6 +31,7 @@ mod disk;
 #[cfg(target_os = "linux")]
 mod edge;
 mod group_commit;
+mod hasty_link;
 mod index;
 mod link;
 #[cfg(target_os = "linux")]
@@ -55,6 +57,7 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_ack_policy(ack::FIRST_REPLICA)?
         .with_link(link::ENTRY)?
         .with_ack_policy(ack::LINK)?
+        .with_link(hasty_link::ENTRY)?
         .with_cold_store(cold::STORE)?
         .with_compressor(compressor::ENTRY)?
         .with_index(&index::SIGNS)?;

@@ -92,8 +92,63 @@ fn plugin_persistence_and_link_get_the_writes() {
     // The files are kept if the server works in this folder. Its own one is one level below.
     let record = compare(&folder, params, &["--dir", ".", "dir=.."]).unwrap();
     assert!(record.contains("\"remarks\":[]"), "{record}");
-    for name in ["one-file.log", "changes.aof"] {
-        assert!(read(&folder, name).contains("$3\r\nSET\r\n"), "{name}");
+    let has_set = |name: &str| read(&folder, name).contains("$3\r\nSET\r\n");
+    assert!(has_set("one-file.log"));
+    assert!((0..).any(|number| has_set(&format!("changes/{number}"))));
+}
+
+/// The value of a metric in the only row of a record.
+fn value_of(record: &str, label: &str) -> f64 {
+    let (_, series) = record
+        .split_once(&format!("\"label\":\"{label}\""))
+        .expect(record);
+    let (_, values) = series.split_once("\"values\":[").expect(record);
+    let (value, _) = values.split_once(']').expect(record);
+    value.parse().expect(record)
+}
+
+/// Runs `consistency` or `failover` with one link, and returns the record.
+fn fail_link(name: &str, params: &str) -> String {
+    let params =
+        format!("{params} server=dovetail down-after=500 cores=free repl-ack-timeout-ms=60000");
+    let record = compare(&folder(name), &params, &[]).expect("the run succeeds");
+    assert!(record.contains("\"remarks\":[]"), "{record}");
+    assert!(
+        record.contains("no result shows that a link is safe"),
+        "{record}"
+    );
+    record
+}
+
+#[test]
+fn link_that_acknowledges_before_it_stores_loses_writes() {
+    let params = "consistency ack=hasty+link lag-ms=2000 fault=kill workload=counter seconds=0.6";
+    let record = fail_link("hasty", params);
+    assert!(value_of(&record, "lost write") > 0.0, "{record}");
+}
+
+#[test]
+fn link_that_stores_first_loses_no_write_when_its_primary_is_killed() {
+    let params = "consistency ack=to-file+link fault=kill workload=counter seconds=0.6";
+    let record = fail_link("careful", params);
+    assert_eq!(value_of(&record, "lost write"), 0.0, "{record}");
+}
+
+#[test]
+fn follower_of_a_link_replaces_a_paused_primary() {
+    let record = fail_link("failover", "failover ack=to-file+link fault=pause");
+    assert!(value_of(&record, "write downtime, ms") >= 500.0, "{record}");
+}
+
+#[test]
+fn faults_that_a_link_would_bypass_are_refused() {
+    for (fault, reason) in [
+        ("fault=cut", "would bypass the cut"),
+        ("fault=kill delay=5", "delay=5 would have no effect"),
+    ] {
+        let params = format!("consistency server=dovetail ack=to-file+link {fault}");
+        let (Ok(text) | Err(text)) = compare(&folder("bypass"), &params, &[]);
+        assert!(text.contains(reason), "{text}");
     }
 }
 

@@ -23,7 +23,7 @@ fn log_and_outside_backends_are_compared_with_a_majority() {
     assert_eq!(lost("quorum"), "nothing", "{screen}");
     assert_eq!(lost("first-replica"), "nothing", "{screen}");
     assert_ne!(lost("log"), "not measured", "{screen}");
-    assert_eq!(lost("to-file"), "not measured", "{screen}");
+    assert_ne!(lost("to-file"), "not measured", "{screen}");
 }
 
 #[test]

@@ -393,12 +393,32 @@ fn directives_choose_a_link_and_a_cold_store_at_the_start() {
     assert_eq!(server.info("tiered_policy"), "two-choices");
     assert!(folder.join("tiered/values.slots").exists());
     assert_eq!(server.call("SET linked here"), "OK");
-    wait_for("the change", || {
-        let changes = fs::read(folder.join("changes.aof")).ok()?;
-        String::from_utf8_lossy(&changes)
-            .contains("linked")
-            .then_some(())
-    });
+    wait_for("the change", || has_logged(&folder, "linked").then_some(()));
+}
+
+/// Whether a piece of the link `to-file` has this text.
+fn has_logged(folder: &Path, text: &str) -> bool {
+    (0..)
+        .map_while(|number| fs::read(folder.join(format!("changes/{number}"))).ok())
+        .any(|piece| String::from_utf8_lossy(&piece).contains(text))
+}
+
+#[test]
+fn log_of_the_link_outlasts_a_server_that_restarts_without_data() {
+    let folder = folder("restart");
+    let options = "--replication-link to-file --replication-mode link --repl-diskless-sync-delay 0 \
+        --repl-ack-timeout-ms 60000";
+    assert_eq!(
+        Server::start(&folder, options).call("SET greeting hello"),
+        "OK"
+    );
+
+    let mut server = Server::start(&folder, options);
+    server.await_info("replication_log_state", "refused");
+    assert_eq!(server.call("REPLICAOF replication-log 0"), "OK");
+    server.await_info("replication_log_state", "following");
+    assert_eq!(server.call("REPLICAOF NO ONE"), "OK");
+    assert_eq!(server.call("APPEND greeting !"), "6");
 }
 
 #[test]
@@ -417,8 +437,7 @@ fn write_is_in_the_file_of_the_link_when_its_reply_arrives() {
     for number in 0..5 {
         let key = format!("key{number}");
         assert_eq!(server.call(&format!("SET {key} 1")), "OK");
-        let changes = fs::read(folder.join("changes.aof")).unwrap();
-        assert!(String::from_utf8_lossy(&changes).contains(&key));
+        assert!(has_logged(&folder, &key));
     }
 }
 
