@@ -13,6 +13,9 @@ impl Rig {
     /// Starts a primary and a follower, and waits until that has the first writes.
     pub fn with_follower(entry: LinkEntry) -> Self {
         let mut rig = Self::start(Links::of_entry(entry), &[NO_HEARTBEATS]);
+        // Before that, a write would not be in the stream, and nothing would show when the snapshot is stored.
+        let what = "the link asks for the data (rule 2 of `ReplicationLink`)";
+        rig.await_that(what, |rig| rig.field("sync_full") == "1");
         rig.write();
         rig.await_acknowledged();
         rig.add_witness();
@@ -60,16 +63,14 @@ impl Rig {
             is_online,
         );
 
-        let what = "the follower has all that the link has acknowledged \
+        // The offset alone proves nothing, because the follower may still be in the stream of an earlier primary.
+        let what = "the follower has the offset and the data that the link has acknowledged \
             (rule 4 of `ReplicationLink`, or rules 3 and 4 of `Upstream`)";
         self.await_that(what, |rig| {
-            is_online(rig) && rig.info_of(follower).get("master_repl_offset") == Some(offset)
+            is_online(rig)
+                && rig.info_of(follower).get("master_repl_offset") == Some(offset)
+                && rig.run_on(follower, &["DEBUG DIGEST"]) == digest
         });
-        assert_eq!(
-            self.run_on(follower, &["DEBUG DIGEST"]),
-            digest,
-            "the follower has other data (rule 3 of `Upstream`)"
-        );
     }
 
     /// Fails if a follower has got a snapshot since the last crash.

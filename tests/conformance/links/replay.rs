@@ -63,9 +63,10 @@ crate::followed_link!(suite: IN_MEMORY);
 #[should_panic(expected = "the follower has synced (rules 1 and 2 of `Upstream`)")]
 fn a_link_whose_reads_never_end_fails_with_its_rules() {
     let stalled = LinkEntry::new("stalled", |settings| {
-        Ok(Box::new(
-            in_memory(settings).with_followers(|_| Poll::Pending),
-        ))
+        // The primary needs one read, to see that the log is empty.
+        let mut first = Some(Poll::Ready(Ok(Vec::new())));
+        let read = move |_| first.take().unwrap_or(Poll::Pending);
+        Ok(Box::new(in_memory(settings).with_followers(read)))
     });
     Rig::with_follower(stalled.with_parameters(&[FOLDER]));
 }
