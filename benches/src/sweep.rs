@@ -494,8 +494,9 @@ mod tests {
     #[test]
     fn texts_reach_a_link_as_they_were_written() {
         let params = parse_parameters(["address=1k,log:07"]).unwrap();
-        let servers = [server("select", "--replication-link remote")];
-        let all = sweep("requests", &params).of_servers(&servers).unwrap();
+        let all = sweep("requests", &params)
+            .of_choice(&server("select", ""), "ack", "remote")
+            .unwrap();
         assert_eq!(names(&all), ["own address=1k", "own address=log:07"]);
         assert_eq!(all[1].directives()[DIRECTIVE], "remote.address=log:07");
     }
