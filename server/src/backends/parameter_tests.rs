@@ -143,9 +143,9 @@ fn backends_get_their_values_and_a_change_needs_a_restart() {
     let refusal = set("backend-parameters 2q.kin=0.1");
     let reason = "changing Poller.v2.level to 0 needs a restart. Until then, keep Poller.v2.level=2 in the list";
     assert!(refusal.contains(reason), "{refusal}");
-    let refusal = set("backend-parameters 'level=1 poller.v2.level=2 link.address=a'");
-    assert!(refusal.contains("keep link.address=nowhere"), "{refusal}");
     let kept = "level=1 Poller.v2.level=2 compressor.level=3";
+    let refusal = set(&format!("backend-parameters 'link.address=a {kept}'"));
+    assert!(refusal.contains("keep link.address=nowhere"), "{refusal}");
     assert_eq!(
         set(&format!("backend-parameters '2q.kin=0.1 {kept}'")),
         "+OK\r\n"
