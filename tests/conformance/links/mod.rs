@@ -72,7 +72,7 @@ macro_rules! replication_link {
 
 /// Tests a `LinkEntry` whose link has an `Upstream`: `followed_link!(mine: MINE);`.
 ///
-/// It runs the cases of [`replication_link!`] with a follower in place of the function, and more for followers. All servers
+/// It runs the cases of [`replication_link!`](crate::replication_link) with a follower in place of the function, and more for followers. All servers
 /// of a test run in its process. They find their log through a parameter made by `Parameter::shared_folder`, whose value
 /// is a new folder in each test.
 #[macro_export]
