@@ -28,9 +28,10 @@ use crate::server::replicas::{await_writes, is_linearizable};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "failover",
-    title: "Failover time with three sentinels",
-    text: "A primary with two replicas is killed. All times count from the kill. The downtime ends when a write \
-        succeeds for a client that asks the sentinels for the address.",
+    title: "Failover time",
+    text: "A primary with two replicas is killed or paused, and all times count from then. The downtime ends when a \
+        write succeeds for a client that asks three sentinels for the address. An outside link has no sentinels: after \
+        `down-after`, the benchmark promotes a follower and writes to it.",
     params: parameters![DOWN_AFTER, FAULT, ACK, PARALLEL, CORES],
     rounds: 5,
     measure: |round| {
