@@ -601,18 +601,30 @@ impl Reader {
     /// than `count` arguments in all. Returns the offset after the last one. It checks little, and stops at what it does
     /// not understand: use it only for hints.
     pub fn peek_commands(&self, mut count: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
-        let bytes = self.unparsed();
+        let bytes = &self.buf[self.start..self.filled];
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
+        let mut separate = self.unparsed_separate_args().peekable();
+        let mut end = self.offset();
         let mut at = 0;
         let mut spans = Vec::new();
-        while let Some(end) = peek_record(bytes, at, count, &mut spans) {
-            at = end;
+        loop {
+            let mut large = Vec::new();
+            let mut separate_at = |body| {
+                let (_, arg) = separate.next_if(|(index, _)| *index == body)?;
+                large.push(arg.clone());
+                Some(Span::large(large.len() - 1))
+            };
+            let Some(next) = peek_record(bytes, at, count, &mut spans, &mut separate_at) else {
+                return end;
+            };
+
+            end += (next - at + large.iter().map(Bytes::len).sum::<usize>()) as u64;
+            at = next;
             count -= spans.len();
-            if !spans.is_empty() && !visit(&Args::new(bytes, &spans, &[])) {
-                break;
+            if !spans.is_empty() && !visit(&Args::new(bytes, &spans, &large)) {
+                return end;
             }
         }
-        self.offset() + at as u64
     }
 
     /// If the record is a script that [`optional`](crate::write::optional) has wrapped around a command, replaces its
@@ -933,12 +945,14 @@ fn annotation_text(line: &[u8]) -> &[u8] {
 }
 
 /// Finds the arguments of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
-/// arguments. `None` if the record is incomplete or invalid, or has more than `args_max` arguments.
+/// arguments. `None` if the record is incomplete or invalid, or has more than `args_max` arguments. `separate_at` returns the span
+/// of the argument at a position if `bytes` has only its line end.
 pub(super) fn peek_record(
     bytes: &[u8],
     at: usize,
     args_max: usize,
     spans: &mut Vec<Span>,
+    separate_at: &mut dyn FnMut(usize) -> Option<Span>,
 ) -> Option<usize> {
     spans.clear();
     if *bytes.get(at)? == b'#' {
@@ -952,8 +966,14 @@ pub(super) fn peek_record(
     }
     for _ in 0..arg_count {
         let (len, body) = split_header(rest, b'$').ok()?;
-        rest = body.get(len.checked_add(2)?..)?;
-        spans.push(Span::inline(bytes.len() - body.len(), len));
+        let position = bytes.len() - body.len();
+        if let Some(span) = separate_at(position) {
+            rest = body.get(2..)?;
+            spans.push(span);
+        } else {
+            rest = body.get(len.checked_add(2)?..)?;
+            spans.push(Span::inline(position, len));
+        }
     }
     (arg_count > 0).then_some(bytes.len() - rest.len())
 }

@@ -110,7 +110,7 @@ pub fn with_optional_last(records: &[u8]) -> Option<Vec<u8>> {
     let mut spans = Vec::new();
     let mut start = 0;
     while start < records.len() {
-        let end = peek_record(records, start, usize::MAX, &mut spans)?;
+        let end = peek_record(records, start, usize::MAX, &mut spans, &mut |_| None)?;
         let args = Args::new(records, &spans, &[]);
         let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
         // A PING tags the whole transaction, as in a slot migration.

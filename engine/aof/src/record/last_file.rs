@@ -69,7 +69,7 @@ impl Reader {
         let later = &self.buf[self.at..self.filled.min(self.at + AHEAD_BYTES_MAX)];
         let mut spans = Vec::new();
         loop {
-            let end = peek_record(later, *peeked, usize::MAX, &mut spans)?;
+            let end = peek_record(later, *peeked, usize::MAX, &mut spans, &mut |_| None)?;
             if later[*peeked..].starts_with(CHECKSUM_PREFIX) {
                 return Some((self.at + *peeked, self.at + end));
             }
@@ -240,7 +240,7 @@ fn commands_follow(bytes: &[u8], len: usize, left: u64) -> Option<()> {
     while !rest.is_empty() {
         // The positions of arguments have only 31 bits.
         let window = &rest[..rest.len().min(1 << 30)];
-        rest = &rest[peek_record(window, 0, usize::MAX, &mut spans)?..];
+        rest = &rest[peek_record(window, 0, usize::MAX, &mut spans, &mut |_| None)?..];
         has_command |= !spans.is_empty();
     }
     has_command.then_some(())

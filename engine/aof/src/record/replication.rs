@@ -194,15 +194,18 @@ impl Reader {
         &self.buf[from..self.index_of(position)]
     }
 
-    /// The bytes of the buffer that are not parsed yet, up to the first separate argument.
-    pub(super) fn unparsed(&self) -> &[u8] {
+    /// The complete separate arguments from the current record on, each with the number of buffered bytes between that record and it.
+    pub(super) fn unparsed_separate_args(&self) -> impl Iterator<Item = (usize, &Bytes)> {
         let record = self.offset();
-        let mut starts = self.separate.args.iter().map(|(start, _)| *start);
-        let end = match starts.find(|start| *start > record) {
-            Some(start) => self.index_of(start - self.separate.earlier_bytes),
-            None => self.filled,
-        };
-        &self.buf[self.start..end]
+        let args = &self.separate.args;
+        let first = args.partition_point(|(start, _)| *start < record);
+
+        let mut passed_bytes = self.separate.earlier_bytes;
+        args.range(first..).map(move |(start, arg)| {
+            let index = self.index_of(start - passed_bytes) - self.start;
+            passed_bytes += arg.len() as u64;
+            (index, arg)
+        })
     }
 
     /// The index of `position` in the buffer.

@@ -150,6 +150,23 @@ fn large_argument_is_separate_wherever_its_command_is_cut() {
 }
 
 #[test]
+fn commands_with_separate_arguments_can_be_peeked() {
+    let (stream, commands) = stream_of(&[vec![20_000], vec![20_000, 3, 30_000], vec![20_000]]);
+    let mut replica = Replica::new();
+    replica.apply(&stream[..100]);
+    replica.receive(&stream[100..]);
+    assert_eq!(replica.reader.separate.args.len(), 4);
+
+    let mut peeked: Vec<Vec<Vec<u8>>> = Vec::new();
+    let end = replica.reader.peek_commands(usize::MAX, &mut |args| {
+        peeked.push(args.iter_from(0).map(<[u8]>::to_vec).collect());
+        true
+    });
+    assert!(peeked.iter().eq(commands.iter().map(|it| &it.0)));
+    assert_eq!(end, commands[2].2);
+}
+
+#[test]
 fn huge_argument_grows_as_it_arrives_and_bypasses_the_buffer() {
     let len = HUGE_ARG_BYTES + 70_000;
     let (stream, commands) = stream_of(&[vec![len, 1]]);
