@@ -43,6 +43,7 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
         linearizable_shard: ownership.evidence.shard(),
         doubtful_slots: ownership.evidence.slots().clone(),
         orphaned_slots: ownership.orphaned.clone(),
+        has_foreign_data: state.has_foreign_data,
         nodes: nodes.collect(),
     }
 }

@@ -133,6 +133,8 @@ pub struct ClusterRecord {
     pub doubtful_slots: SlotSet,
     /// Slots that the shard has lost to a node that was removed since; see [`crate::ClusterBus::orphaned_slots`].
     pub orphaned_slots: SlotSet,
+    /// Whether this replica has come from another shard, and has not synced with its new one.
+    pub has_foreign_data: bool,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
 }
@@ -391,6 +393,9 @@ impl ClusterRecord {
         if !self.orphaned_slots.is_empty() {
             text += &format!(" orphanedSlots {}", ranges_text(&self.orphaned_slots));
         }
+        if self.has_foreign_data {
+            text += " foreignData 1";
+        }
         for (target, slots) in &self.granted_slots {
             text += &format!(" grantedSlots {target}:{}", ranges_text(slots));
         }
@@ -481,6 +486,7 @@ impl ClusterRecord {
                 ["linearizableShard", id] => self.linearizable_shard = Some(read_id(id)?),
                 ["doubtfulSlots", ranges] => self.doubtful_slots = read_ranges(ranges)?,
                 ["orphanedSlots", ranges] => self.orphaned_slots = read_ranges(ranges)?,
+                ["foreignData", flag] => self.has_foreign_data = read_number(flag)? != 0,
                 ["grantedSlots", grant] => self.granted_slots.push(read_grant(grant)?),
                 // Skip unknown variables: a newer server may have written them.
                 [_, _] => {}

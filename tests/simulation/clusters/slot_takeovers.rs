@@ -238,38 +238,53 @@ fn a_replica_that_comes_later_knows_which_keys_were_arriving() {
     });
 }
 
+/// A shard with one key, its replica, and a newcomer from a busier shard that has not got its first snapshot yet.
+fn shard_with_newcomer(cluster: &mut Cluster) -> [NodeId; 3] {
+    let group = SlotServers::new(cluster, 2, 2, &[]);
+    let [busy, primary, newcomer, replica] = [0, 1, 2, 3].map(|index| group.nodes[index]);
+    let order = |cluster: &mut Cluster, node, line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        assert_eq!(cluster.ask(node, &words), Some(Value::ok()), "{line:.40}");
+    };
+    order(cluster, busy, &format!("SET b {}", "x".repeat(10_000)));
+    order(cluster, primary, "SET a kept");
+    cluster.run_for(SECOND);
+
+    let delay = "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 60";
+    order(cluster, primary, delay);
+    order(cluster, newcomer, "SAVE");
+    let id = ask(cluster, primary, "MYID");
+    order(cluster, newcomer, &format!("CLUSTER REPLICATE {id}"));
+    [primary, replica, newcomer]
+}
+
+fn assert_successor(cluster: &mut Cluster, primary: NodeId, successor: NodeId) {
+    let _caller = cluster.post(primary, &["SHUTDOWN"]);
+    cluster.run_for(SECOND);
+    assert!(own_line(cluster, successor).contains("myself,master"));
+    let value = cluster.ask(successor, &["GET", "a"]);
+    assert_eq!(value, Some(Value::bulk("kept")));
+}
+
 #[test]
 fn a_replica_that_has_just_left_a_busier_shard_does_not_take_over() {
     run(1, &|cluster| {
-        let group = SlotServers::new(cluster, 2, 2, &[]);
-        let [busy, leaving, newcomer, replica] = group.nodes[..] else {
-            return Err("not four nodes".to_owned());
-        };
-        let order = |cluster: &mut Cluster, node, words: &[&str]| {
-            assert_eq!(cluster.ask(node, words), Some(Value::ok()), "{words:?}");
-        };
-        order(cluster, busy, &["SET", "b", &"x".repeat(10_000)]);
-        order(cluster, leaving, &["SET", "a", "kept"]);
-        cluster.run_for(SECOND);
+        let [primary, replica, _] = shard_with_newcomer(cluster);
+        cluster.run_for(Micros::from_millis(20));
+        assert_successor(cluster, primary, replica);
+        Ok(())
+    });
+}
 
-        let delay = [
-            "repl-diskless-sync",
-            "yes",
-            "repl-diskless-sync-delay",
-            "60",
-        ];
-        order(cluster, leaving, &[&["CONFIG", "SET"][..], &delay].concat());
-        let id = ask(cluster, leaving, "MYID");
-        order(cluster, newcomer, &["CLUSTER", "REPLICATE", &id]);
-        cluster.run_for(SECOND.times(2));
-
-        let _caller = cluster.post(leaving, &["SHUTDOWN"]);
+#[test]
+fn a_replica_that_restarts_with_the_data_of_a_busier_shard_does_not_take_over() {
+    run(1, &|cluster| {
+        let [primary, replica, newcomer] = shard_with_newcomer(cluster);
         cluster.run_for(SECOND);
-        assert!(own_line(cluster, replica).contains("myself,master"));
-        assert_eq!(
-            cluster.ask(replica, &["GET", "a"]),
-            Some(Value::bulk("kept"))
-        );
+        cluster.kill(newcomer, CrashKind::Process);
+        cluster.start(newcomer);
+        cluster.run_for(SECOND.times(3));
+        assert_successor(cluster, primary, replica);
         Ok(())
     });
 }

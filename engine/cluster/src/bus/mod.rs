@@ -111,6 +111,7 @@ impl ClusterBus {
 
         bus.state.current_epoch = record.current_epoch;
         bus.state.last_vote_epoch = record.last_vote_epoch;
+        bus.state.has_foreign_data = record.has_foreign_data;
 
         bus.apply_own_settings();
         bus.saves.save(&mut bus.state, &bus.ownership);
@@ -153,7 +154,17 @@ impl ClusterBus {
 
     /// Tells the bus the server's replication state, such as its offset. Call it in each iteration in which that state
     /// changes.
-    pub fn set_replication(&mut self, status: ReplicationStatus) {
+    pub fn set_replication(&mut self, mut status: ReplicationStatus) {
+        if self.state.has_foreign_data {
+            let primary = self.state.table.me().primary;
+            if primary.is_none() || primary == status.synced_with {
+                self.state.has_foreign_data = false;
+                self.state.note_change();
+            } else {
+                status.offset = 0;
+            }
+        }
+
         if self.state.replication == status {
             return;
         }

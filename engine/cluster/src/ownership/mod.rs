@@ -418,6 +418,13 @@ impl Ownership {
     /// Makes this node a replica.
     pub(crate) fn follow(&mut self, state: &mut NodeState, primary: NodeId) {
         debug_assert_ne!(primary, state.table.me().id, "a node cannot copy itself");
+        let shard = state.table.member(primary).and_then(|node| node.shard);
+        if state.replication.offset > 0 && (shard.is_none() || shard != state.table.my_shard()) {
+            state.has_foreign_data = true;
+            state.replication.offset = 0;
+            state.table.me_mut().offset = 0;
+        }
+
         state.table.take_slots(ME);
         self.migrating.clear();
         self.importing.clear();

@@ -26,6 +26,8 @@ pub struct ReplicationStatus {
     pub offset: u64,
     /// When this replica last heard from its primary. `None` if it has not synchronized with a primary.
     pub last_contact: Option<Micros>,
+    /// The primary to which `last_contact` refers. The server follows a new one only some time after the bus does.
+    pub synced_with: Option<NodeId>,
     /// Whether the server is loading a dataset, so that it cannot tell yet which keys it has.
     pub is_loading: bool,
     /// Whether this replica has any keys, however outdated.
@@ -56,6 +58,9 @@ pub(crate) struct NodeState {
     pub(crate) current_epoch: u64,
     pub(crate) last_vote_epoch: u64,
     pub(crate) replication: ReplicationStatus,
+    /// Whether this replica has come from another shard, and has not synced with its new one. Its offset then counts as 0, or
+    /// it would rank above the replicas that have the data.
+    pub(crate) has_foreign_data: bool,
     /// Whether this node serves clients. Only `Availability` sets it.
     pub(crate) is_ok: bool,
     pub(crate) failover: Failover,
@@ -91,6 +96,7 @@ impl NodeState {
             current_epoch: 0,
             last_vote_epoch: 0,
             replication: ReplicationStatus::default(),
+            has_foreign_data: false,
             is_ok: false,
             failover: Failover::default(),
             is_unsaved: true,

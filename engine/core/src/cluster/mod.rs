@@ -47,9 +47,7 @@ use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
-use dovetail_cluster::{
-    ClusterView, Leadership, NodeId, NodeView, PublishedText, ReplicationStatus,
-};
+use dovetail_cluster::{ClusterView, Leadership, NodeId, PublishedText, ReplicationStatus};
 use dovetail_config::{Apply, Changes, SetError, ShutdownOptions};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine as _;
@@ -69,8 +67,6 @@ pub(crate) struct Node {
     view: Option<Rc<ClusterView>>,
     /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
-    /// Whether this replica has joined another shard, and has not synced with it yet.
-    has_foreign_data: bool,
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
@@ -121,12 +117,7 @@ impl Node {
 
     /// Runs the bus. Returns the reason if it has just failed.
     fn tick_bus(&mut self, server: &mut ServerState) -> Option<String> {
-        let mut status = replication_status(server, &self.handovers);
-        // The offset in another shard's stream must not rank this replica above those that have the data.
-        self.has_foreign_data &= self.primary.is_some() && status.last_contact.is_none();
-        if self.has_foreign_data {
-            status.offset = 0;
-        }
+        let status = replication_status(server, self.primary, &self.handovers);
         let bus = server.cluster.as_mut()?;
         bus.set_replication(status);
 
@@ -277,17 +268,8 @@ impl Node {
         } else {
             Relation::Unknown
         };
-        self.has_foreign_data |= before.is_some_and(|before| changes_shard(before, view));
         roles::change(server, Target::Replica(address, policy, relation));
     }
-}
-
-/// Whether this node's primary in `view` was outside of this node's shard `before`.
-fn changes_shard(before: &ClusterView, view: &ClusterView) -> bool {
-    let shard_of = |node: &NodeView| node.primary.unwrap_or(node.id);
-    let mut nodes = before.nodes.iter();
-    let primary = nodes.find(|node| Some(node.id) == view.me().primary);
-    primary.is_some_and(|primary| shard_of(primary) != shard_of(before.me()))
 }
 
 /// Whether this node's primary in `view` followed the same primary as this node `before`.
@@ -379,7 +361,11 @@ fn note_offset_for_takeover(server: &mut ServerState) {
 }
 
 /// The replication state of this node, which the bus reports to the other nodes.
-fn replication_status(server: &ServerState, handovers: &Handovers) -> ReplicationStatus {
+fn replication_status(
+    server: &ServerState,
+    primary_id: Option<NodeId>,
+    handovers: &Handovers,
+) -> ReplicationStatus {
     let is_loading = server.is_loading_any();
     let replication = &server.replication;
     let primary = replication.primary();
@@ -393,6 +379,7 @@ fn replication_status(server: &ServerState, handovers: &Handovers) -> Replicatio
             replication.backlog().end()
         },
         last_contact,
+        synced_with: primary_id.filter(|_| last_contact.is_some()),
         is_loading,
         has_keys: !is_loading && server.keyspace.filled().next().is_some(),
         may_lack_data: replication.may_lack_data(),
