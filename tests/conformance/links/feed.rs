@@ -11,6 +11,7 @@ use dovetail_seam::replication::{
     Position, ReplicationLink,
 };
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Barrier};
 use std::task::Poll;
@@ -255,6 +256,77 @@ fn pieces_overlap_within_the_window_and_are_acknowledged_in_order() {
     assert_eq!(script.acknowledged(3), Some(42));
     offered.borrow_mut()[3] = Health::Good;
     assert_eq!(script.acknowledged(4), Some(70));
+}
+
+#[test]
+fn pieces_that_fail_because_of_an_earlier_one_cause_no_further_pause() {
+    let is_down = Rc::new(Cell::new(true));
+    let shared = Rc::clone(&is_down);
+    // As on a thread, a later call returns the result of an attempt. It fails unless all earlier pieces were stored.
+    let (mut attempts, mut stored) = (BTreeMap::new(), 0);
+    let store = move |number: u64, _: &Piece| {
+        if shared.get() || !attempts.contains_key(&number) {
+            attempts.insert(number, !shared.get() && number == stored);
+            return Poll::Pending;
+        }
+        if attempts.remove(&number) == Some(false) {
+            return Poll::Ready(Err(io::Error::other("no space")));
+        }
+        stored += 1;
+        Poll::Ready(Ok(()))
+    };
+    let feed = Feed::numbered(Arc::new(NoWaker), 4, store).resuming(Some(position("id", 0)));
+    let mut script = Script::of(feed, LinkRole::Primary);
+    script.send(&format!("+OK\r\n+CONTINUE id\r\n{}", PING.repeat(4)));
+
+    is_down.set(false);
+    for (second, offset) in [(1, 0), (2, 56)] {
+        let offsets = (0..20).filter_map(|_| script.acknowledged(second));
+        assert_eq!(offsets.max(), Some(offset), "{second}");
+    }
+}
+
+#[test]
+fn a_feed_whose_server_has_followed_the_log_does_not_replace_its_own_changes() {
+    for is_stored_after_promotion in [false, true] {
+        let log = Rc::new(RefCell::new(Vec::new()));
+        let is_stuck = Rc::new(Cell::new(false));
+        let (target, shared) = (Rc::clone(&log), Rc::clone(&is_stuck));
+        let store = move |_, piece: &Piece| {
+            if shared.get() {
+                return Poll::Pending;
+            }
+            target.borrow_mut().push(piece.clone());
+            Poll::Ready(Ok(()))
+        };
+        let read = move |first: u64| {
+            Poll::Ready(Ok(log.borrow()[usize::try_from(first).unwrap()..].to_vec()))
+        };
+        let feed = Feed::numbered(Arc::new(NoWaker), 1, store).with_followers(read);
+        let mut script = Script::of(feed, LinkRole::Primary);
+        script.send("+OK\r\n+FULLRESYNC id 7\r\n$1\r\nR");
+        is_stuck.set(is_stored_after_promotion);
+        script.send(PING);
+
+        script.feed.set_role(LinkRole::Replica);
+        script.connection = script.feed.upstream().unwrap().connect();
+        script.acknowledged(1);
+        script.feed.set_role(LinkRole::ReturnedPrimary);
+        is_stuck.set(false);
+
+        script.connection = (2..10)
+            .find_map(
+                |second| match script.feed.next_update(Micros::from_secs(second)) {
+                    Some(LinkUpdate::Connected(connection)) => Some(connection),
+                    _ => None,
+                },
+            )
+            .expect("the feed connects again");
+        script.send("+OK\r\n+FULLRESYNC other 0\r\n$1\r\nR");
+        script.acknowledged(10);
+        let state = script.feed.status().state;
+        assert_eq!(state, "refused", "{is_stored_after_promotion}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Links, Rig, Witness};
 use dovetail_base::Micros;
-use dovetail_seam::replication::LinkEntry;
+use dovetail_seam::replication::{LinkEntry, LinkStatus};
 use dovetail_tests::sim::cluster::{CrashKind, NodeId};
 
 /// A heartbeat after a `SAVE` would leave the log ahead of a primary that restarts. So only one case has heartbeats.
@@ -167,4 +167,28 @@ pub fn a_primary_that_restarts_without_data_leaves_the_log_as_it_is(mut rig: Rig
     rig.run(&["REPLICAOF NO ONE"]);
     rig.write();
     rig.assert_copied();
+}
+
+pub fn a_former_primary_that_is_promoted_too_early_leaves_the_log_as_it_is(mut rig: Rig) {
+    // With so many pieces after the snapshot, the promotion comes before the last one.
+    for _ in 0..30 {
+        rig.write();
+        rig.await_acknowledged();
+    }
+    let offset = rig.field("master_repl_offset");
+    let digest = rig.run(&["DEBUG DIGEST"]);
+
+    // The log does not know the new ID, so the server goes back to the snapshot.
+    rig.run(&["DEBUG CHANGE-REPL-ID", FOLLOW]);
+    rig.await_field("master_link_status", Some("up"));
+    rig.run(&["REPLICAOF NO ONE"]);
+
+    let what = "the link reports a problem, or continues the log (rule 5 of `Upstream`)";
+    rig.await_that(what, |rig| {
+        let info = rig.info();
+        info.get("replication_log_problem").is_some()
+            || info.get("replication_log_state") == Some(LinkStatus::PUBLISHING)
+    });
+    rig.add_witness();
+    rig.assert_reaches(rig.witness(), &offset, &digest);
 }

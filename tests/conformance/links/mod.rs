@@ -88,6 +88,7 @@ macro_rules! followed_link {
                 a_promoted_follower_continues_the_log [4, 5],
                 a_replaced_primary_does_not_write_to_the_log [5],
                 a_primary_that_restarts_without_data_leaves_the_log_as_it_is [5],
+                a_former_primary_that_is_promoted_too_early_leaves_the_log_as_it_is [5],
             );
         }
     )* };

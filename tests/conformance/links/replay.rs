@@ -171,3 +171,17 @@ fn a_follower_that_does_not_read_holds_the_log_back() {
     assert_eq!(answer(&mut feed, "a", 0).len() >> 20, 1);
     assert_eq!(feed.status().state, "catching-up");
 }
+
+#[test]
+fn a_follower_catches_up_until_it_has_taken_the_end_of_the_log() {
+    let mut feed = replica_of(&[snapshot("RDB", "a", 0), changes("12", "a", 2)]);
+    let mut connection = feed.upstream().unwrap().connect();
+    let mut request = ReplyBuf::new();
+    command(request.tail(), ["PSYNC", "?", "-1"]);
+    connection.send(&request, None);
+    while feed.next_update(Micros(0)).is_some() {}
+    assert_eq!(feed.status().state, "catching-up");
+
+    assert!(connection.next_event().is_some());
+    assert_eq!(feed.status().state, "following");
+}
