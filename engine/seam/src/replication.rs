@@ -344,7 +344,8 @@ impl LinkStatus {
     pub const PUBLISHING: &'static str = "publishing";
     /// The `state` of a link whose log has more for this follower.
     pub const CATCHING_UP: &'static str = "catching-up";
-    /// The `state` of a link that passes changes on to this follower as they arrive.
+    /// The `state` of a link that passes changes on to this follower as they arrive. INFO shows it only once the server
+    /// has executed all that it got.
     pub const FOLLOWING: &'static str = "following";
 }
 

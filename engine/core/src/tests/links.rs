@@ -29,7 +29,7 @@ struct FakeLog {
     /// The one that the engine has opened last.
     followed: Option<Rc<RefCell<Wire>>>,
     roles: Vec<LinkRole>,
-    is_refusing: bool,
+    state: Option<&'static str>,
 }
 
 #[derive(Debug)]
@@ -88,13 +88,8 @@ impl ReplicationLink for FakeLink {
     }
 
     fn status(&self) -> LinkStatus {
-        let is_refusing = self.0.borrow().is_refusing;
         LinkStatus {
-            state: if is_refusing {
-                LinkStatus::REFUSED
-            } else {
-                "testing"
-            },
+            state: self.0.borrow().state.unwrap_or("testing"),
             sequence: 7,
             problem: String::new(),
         }
@@ -304,6 +299,32 @@ fn a_promoted_follower_writes_at_once_if_its_link_gives_no_data_back() {
 }
 
 #[test]
+fn a_follower_catches_up_until_it_has_executed_what_its_link_has_sent() {
+    let log = Rc::default();
+    let mut rig = Rig::with(parts_with_link(&[], &log));
+    let client = rig.connect();
+    rig.run(client, &[&format!("REPLICAOF {LINK_HOST} 0")]);
+    rig.end_iteration();
+    log.borrow_mut().state = Some(LinkStatus::FOLLOWING);
+    let state = |rig: &mut Rig| info(rig, client, "replication_log_state");
+    assert_eq!(state(&mut rig), "catching-up");
+
+    let wire = log.borrow().followed.clone().unwrap();
+    give_back(&mut rig, &wire);
+    assert_eq!(state(&mut rig), "following");
+
+    rig.run(client, &["CLIENT PAUSE 100000 WRITE"]);
+    send(&wire, &super::wire(&[b"SET", b"a", b"2"]));
+    rig.end_iteration();
+    assert_eq!(state(&mut rig), "catching-up");
+
+    rig.run(client, &["CLIENT UNPAUSE"]);
+    rig.end_iteration();
+    assert_eq!(state(&mut rig), "following");
+    assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
+}
+
+#[test]
 fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
     let (mut rig, client, log) = restarted_rig();
     let wire = Rc::default();
@@ -384,7 +405,7 @@ fn a_restarted_primary_serves_no_data_however_long_its_log_is_away() {
 #[test]
 fn a_restarted_primary_that_its_log_refuses_waits_for_an_operator() {
     let (mut rig, client, log) = restarted_rig();
-    log.borrow_mut().is_refusing = true;
+    log.borrow_mut().state = Some(LinkStatus::REFUSED);
     rig.end_iteration();
     assert_serves_no_data(&mut rig, client);
     rig.advance_ms(3_600_000);

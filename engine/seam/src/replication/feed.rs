@@ -4,7 +4,7 @@
 //! - The next piece is read only when there is room for it in flight. Until then the engine's output counts as unsent, so a
 //!   slow consumer is held to the limits of a slow replica.
 //! - A piece is acknowledged only when all earlier ones are stored.
-//! - A feed with followers never replaces changes that it has not written itself.
+//! - A feed with followers never replaces changes that it has not written itself, or whose server has followed the log since.
 //!
 //! Not here: the connection to a primary's engine (`session`), and that to a follower's (`replay`).
 
@@ -67,14 +67,18 @@ struct Flight {
     number: u64,
     piece: Piece,
     is_stored: bool,
+    /// Whether the consumer has begun its present attempt before all earlier pieces were stored.
+    has_overlapped: bool,
 }
 
 /// What a feed with followers knows about its log, to which other servers may write too.
 struct SharedLog {
     replay: Replay,
     access: Access,
-    /// The end of the last piece that this feed has stored.
+    /// The end of the last piece that this feed has stored, while the server may replace the log's data up to there.
     written: Option<Position>,
+    /// Whether the server has followed the log since the feed last found its end.
+    has_followed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,7 +104,8 @@ impl Feed {
     ///
     /// The feed offers a piece again, with the same number, until the consumer returns `Ready(Ok(()))` for it. It offers them
     /// in order, and they may be stored in any order. It acknowledges them in order. Only [`Piece::Changes`] overlap: each
-    /// piece of a snapshot is in flight alone.
+    /// piece of a snapshot is in flight alone. If a piece fails that has overlapped an earlier one, the feed offers it again
+    /// without a pause.
     ///
     /// # Panics
     /// If `window` is 0.
@@ -155,6 +160,7 @@ impl Feed {
             replay: Replay::new(Arc::clone(&self.waker), Box::new(read)),
             access: Access::Reads,
             written: None,
+            has_followed: false,
         });
         self
     }
@@ -192,16 +198,31 @@ impl Feed {
                 number: self.stored_pieces + self.in_flight.len() as u64,
                 piece,
                 is_stored: false,
+                has_overlapped: false,
             });
         }
     }
 
-    /// Offers each piece that is not stored yet. Stops at one that fails, and returns its number.
+    /// Offers each piece that is not stored yet, and stops at one that fails. Returns its number, unless the failure may
+    /// only be the consequence of an earlier one.
     fn offer_pieces(&mut self) -> Result<(), (u64, io::Error)> {
+        let has_stepped_down = self.access() == Access::Reads;
+        let mut is_oldest = true;
         for flight in self.in_flight.iter_mut().filter(|it| !it.is_stored) {
-            if let Poll::Ready(result) = (self.consumer)(flight.number, &flight.piece) {
-                result.map_err(|error| (flight.number, error))?;
-                flight.is_stored = true;
+            flight.has_overlapped |= !is_oldest;
+            match (self.consumer)(flight.number, &flight.piece) {
+                Poll::Pending => is_oldest = false,
+                Poll::Ready(Ok(())) => flight.is_stored = true,
+                // One failure fails the whole window. A pause for each piece would stall the feed for `window` seconds.
+                Poll::Ready(Err(_)) if flight.has_overlapped && !has_stepped_down => {
+                    flight.has_overlapped = false;
+                    // Otherwise the end of the oldest piece wakes the event loop.
+                    if is_oldest {
+                        self.waker.wake();
+                    }
+                    break;
+                }
+                Poll::Ready(Err(error)) => return Err((flight.number, error)),
             }
         }
         Ok(())
@@ -282,6 +303,11 @@ impl Feed {
             Poll::Ready(Ok(place)) => {
                 (self.stored, self.stored_pieces) = (place.end.clone(), place.number);
                 log.access = Access::Writes;
+                // A full resync may have taken the server back to before its own changes. They are forgotten only now,
+                // because a piece that was in flight can be stored after the promotion.
+                if mem::take(&mut log.has_followed) {
+                    log.written = None;
+                }
             }
             Poll::Ready(Err(error)) => self.fail(now, cannot_read(&error)),
         }
@@ -294,11 +320,12 @@ impl Feed {
 
     /// Passes the log on to the engine, if that follows it.
     fn serve_follower(&mut self, now: Micros) {
-        let Some(SharedLog { replay, .. }) = &mut self.log else {
+        let Some(log) = &mut self.log else {
             return;
         };
-        match replay.serve(now) {
-            Ok(()) if replay.state() == Some(LinkStatus::FOLLOWING) => self.end_problem(),
+        log.has_followed |= log.replay.state().is_some();
+        match log.replay.serve(now) {
+            Ok(()) if log.replay.state() == Some(LinkStatus::FOLLOWING) => self.end_problem(),
             Ok(()) => {}
             Err(error) => self.report(cannot_read(&error)),
         }

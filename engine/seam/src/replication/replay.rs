@@ -69,10 +69,11 @@ impl Replay {
 
     /// The state for INFO, while a server follows.
     pub(super) fn state(&self) -> Option<&'static str> {
-        Some(match self.follower.as_ref()?.stage {
+        let Follower { wire, stage } = self.follower.as_ref()?;
+        Some(match stage {
             Stage::Changes {
                 is_at_end: true, ..
-            } => LinkStatus::FOLLOWING,
+            } if wire.borrow().to_engine.is_empty() => LinkStatus::FOLLOWING,
             _ => LinkStatus::CATCHING_UP,
         })
     }
@@ -154,6 +155,7 @@ impl Follower {
                 if *is_at_end {
                     // This begins the next read, whose end wakes the event loop.
                     piece = ready!(cursor.peek())?;
+                    *is_at_end = piece.is_none();
                 }
                 let Some(piece) = piece else {
                     return Poll::Pending;

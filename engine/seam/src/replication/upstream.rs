@@ -15,7 +15,7 @@ use super::LinkConnection;
 /// 4. Where the log goes on with another replication ID or from another snapshot, it closes the connection. The engine
 ///    then asks again.
 /// 5. A follower that has read the whole log continues it after a promotion. A primary that lacks some of the log's
-///    changes, because it was replaced or has restarted, does not write to it.
+///    changes, because it was replaced, has restarted or was promoted too early, does not write to it.
 ///
 /// [`Feed::with_followers`](super::Feed::with_followers) implements this trait and keeps these rules for you.
 pub trait Upstream {

@@ -6,6 +6,7 @@
 //! Invariant: every later primary of a linearizable shard has all that a link has got, and so can continue its log.
 
 use crate::replication::primary::replicas::Replica;
+use crate::replication::replica::primary_state::PrimaryConn;
 use crate::replication::state::Replication;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_command::Propagation;
@@ -95,7 +96,21 @@ impl Replication {
             status.state = "waiting";
             NO_MAJORITY.clone_into(&mut status.problem);
         }
+
+        // Operators promote a server in this state, but the link knows only what it has sent. A link that gives data back
+        // makes up for an early promotion.
+        if status.state == LinkStatus::FOLLOWING
+            && !self.has_confirming_link()
+            && !self.has_executed_all_received()
+        {
+            status.state = LinkStatus::CATCHING_UP;
+        }
         Some(status)
+    }
+
+    /// Whether this replica has loaded its snapshot, and has executed all changes that have arrived.
+    fn has_executed_all_received(&self) -> bool {
+        matches!(self.primary_conn(), Some(PrimaryConn::Online(_, stream)) if stream.pending_bytes() == 0)
     }
 
     /// Begins a unit of changes that only move keys between the nodes of a cluster, so that the readers of a replication
