@@ -122,11 +122,13 @@ pub(super) fn await_publishing(primary: &Node) -> Result<()> {
     waited.context(problem)
 }
 
-/// The offset of a follower. Fails while its link says that the log has more.
+/// The offset of a follower. Fails while it has not caught up with the log.
 pub(super) fn settled_offset(follower: &mut Client) -> Result<u64> {
     let info = follower.info("replication")?;
+    // Between two connections, a follower has neither of the states.
     ensure!(
-        info.field("replication_log_state") != Some(LinkStatus::CATCHING_UP),
+        info.field("master_link_status") == Some("up")
+            && info.field("replication_log_state") != Some(LinkStatus::CATCHING_UP),
         "a follower still reads the log"
     );
     offset(follower)
