@@ -142,11 +142,21 @@ fn follower_of_a_link_replaces_a_paused_primary() {
 
 #[test]
 fn faults_that_a_link_would_bypass_are_refused() {
-    for (fault, reason) in [
-        ("fault=cut", "would bypass the cut"),
-        ("fault=kill delay=5", "delay=5 would have no effect"),
+    for (params, reason) in [
+        (
+            "consistency ack=to-file+link fault=cut",
+            "would bypass the cut",
+        ),
+        (
+            "consistency ack=to-file+link fault=kill delay=5",
+            "would bypass the delay",
+        ),
+        (
+            "consistency ack=async,to-file+link fault=kill delay=5",
+            "would bypass the delay",
+        ),
     ] {
-        let params = format!("consistency server=dovetail ack=to-file+link {fault}");
+        let params = format!("{params} server=dovetail");
         let (Ok(text) | Err(text)) = compare(&folder("bypass"), &params, &[]);
         assert!(text.contains(reason), "{text}");
     }

@@ -140,8 +140,8 @@ enum Transport {
 fn need(params: &Parameters, param: &str, value: &str) -> Option<String> {
     let mut acks = values_of(params, ACK.name).iter();
     let is_delay = param == DELAY.name && number(value) != Some(0.0);
-    (is_delay && acks.all(|ack| ack::link_in(ack).is_some()))
-        .then(|| "an ack without a link, whose own connections bypass the proxy".to_owned())
+    (is_delay && acks.any(|ack| ack::link_in(ack).is_some()))
+        .then(|| "a run without links, whose own connections would bypass the delay".to_owned())
 }
 
 fn start(trial: Trial<'_>, row: &mut Row) -> Result<Shard> {
