@@ -263,7 +263,7 @@ impl<P: SystemPoller> Poller for Tls<P> {
         // These are the connections whose last output the wrapped poller has tried to send by now.
         for conn in self.state.take_tried() {
             if self.below.is_sending(conn) {
-                self.state.transmitted.push(conn);
+                self.state.sending.push(conn);
                 continue;
             }
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.

@@ -87,6 +87,8 @@ pub struct TlsState {
     /// they move to `tried`.
     pub(super) transmitted: Vec<ConnId>,
     tried: Vec<ConnId>,
+    /// Connections whose output a thread of the kernel has still to try. Its result ends a wait, so the poller may sleep.
+    pub(super) sending: Vec<ConnId>,
     /// Accepted connections that this server cannot encrypt. The engine never learns of them.
     pub(super) refused: Vec<ConnId>,
     /// The deadline of each handshake, the earliest first.
@@ -124,6 +126,7 @@ impl TlsState {
             to_flush: Vec::new(),
             transmitted: Vec::new(),
             tried: Vec::new(),
+            sending: Vec::new(),
             refused: Vec::new(),
             deadlines: VecDeque::new(),
             waiting: VecDeque::new(),
@@ -491,6 +494,11 @@ impl TlsState {
         transmitted.sort_unstable();
         transmitted.dedup();
 
+        if !self.sending.is_empty() {
+            self.tried.append(&mut self.sending);
+            self.tried.sort_unstable();
+            self.tried.dedup();
+        }
         // Newer output has not been tried yet, so it would look as if the kernel had taken it.
         self.tried
             .retain(|conn| transmitted.binary_search(conn).is_err());
