@@ -256,6 +256,11 @@ impl<S: RingSource> Uring<S> {
             return self.ring.recycle(finished.reply);
         };
 
+        conn.has_lent_output |= finished.is_lent;
+        if conn.phase == Phase::Ended && !finished.reply.is_empty() {
+            conn.recall_lent_output();
+        }
+
         // Further replies and the end of the connection wait for a reported send.
         if std::mem::take(&mut conn.requests.is_sending) {
             if conn.phase == Phase::Closing {

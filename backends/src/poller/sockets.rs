@@ -610,6 +610,8 @@ pub(super) struct Conn {
     /// The events (read, write) that the socket is watched for. Only epoll, poll and select use this.
     pub(super) registered: Interest,
     pub(super) output: Output,
+    /// The socket has had a zero-copy send, perhaps by an earlier poller. It may still keep that reply in memory.
+    pub(super) has_lent_output: bool,
     /// Input that was received but not yet delivered to the engine, because of its share, a pause or a switch of pollers.
     pub(super) undelivered: Input,
     pub(super) fill: Option<Box<Fill>>,
@@ -681,6 +683,7 @@ impl Conn {
             allowance: Allowance::new(share),
             registered: Interest::NONE,
             output: Output::default(),
+            has_lent_output: false,
             undelivered: Input::default(),
             fill: None,
             expects_large_value: false,
@@ -729,8 +732,20 @@ impl Conn {
         }
         self.begin_closing();
         self.phase = Phase::Ended;
+        if self.unsent() > 0 {
+            self.recall_lent_output();
+        }
         self.output.clear();
         was_connecting
+    }
+
+    /// Lets the close of a connection that loses output also drop what the socket has of it, after a zero-copy send.
+    /// Otherwise a peer that does not read would keep a whole reply in memory, which no limit counts any more.
+    pub(super) fn recall_lent_output(&self) {
+        if self.has_lent_output {
+            // This fails only for a descriptor that is no socket.
+            let _ = socket::set_abort_on_close(self.fd.as_fd());
+        }
     }
 
     /// Builds the last event of an ended connection: `Connected` if it was never established, else `Closed`.

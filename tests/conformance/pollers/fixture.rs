@@ -3,6 +3,7 @@
 use crate::pollers::environment::{Environment, Peer, ReadResult};
 use crate::pollers::stalls::Stalls;
 use crate::wait::Wait;
+use bytes::Bytes;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Close, Endpoint, Event, Poller, Reading, SocketInfo, SystemError};
@@ -301,10 +302,24 @@ impl<S: Environment> Fixture<S> {
     pub(crate) fn fill_output(&mut self, conn: ConnId) -> Vec<u8> {
         let sent = pattern(7, 32 << 20);
         self.send(conn, &sent);
+        self.until_stuck(conn);
+        sent
+    }
+
+    /// Like [`Self::fill_output`], with a shared value. It is unique again when the reply is freed.
+    pub(crate) fn fill_output_with_value(&mut self, conn: ConnId) -> Bytes {
+        let value = Bytes::from(pattern(7, 32 << 20));
+        let mut reply = ReplyBuf::new();
+        reply.splice(value.clone());
+        self.poller.send(conn, &mut reply);
+        self.until_stuck(conn);
+        value
+    }
+
+    fn until_stuck(&mut self, conn: ConnId) {
         self.until("a reply is stuck", |fixture| {
             fixture.poller.unsent(conn) > 0
         });
-        sent
     }
 
     /// Stops or resumes reading.

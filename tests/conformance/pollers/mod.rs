@@ -65,6 +65,7 @@ macro_rules! poller {
         ]:
             switches::connections_in_every_state_survive_a_switch [2, 3, 5],
             switches::replies_that_wait_in_the_kernel_keep_their_bytes [1, 3],
+            switches::close_now_frees_a_reply_from_before_a_switch [1, 5],
             switches::repeated_switches_lose_no_bytes [3],
             switches::values_keep_their_order_across_switches [3],
             switches::a_refused_attempt_fails_after_a_switch [6],
@@ -84,6 +85,7 @@ macro_rules! poller {
             streams::an_empty_reply_sends_nothing [1],
             closing::close_now_ends_an_idle_connection_at_once [5],
             closing::close_now_drops_unsent_output [5],
+            closing::close_now_frees_a_reply_that_the_peer_never_reads [1, 5],
             closing::graceful_close_sends_unsent_output_first [1, 5],
             closing::graceful_close_sends_a_reply_of_the_same_iteration [1, 5],
             closing::close_now_overrides_a_graceful_close [5],

@@ -52,6 +52,8 @@ const COMPLETIONS: u32 = 16 * 1024;
 /// - The content stays unchanged at its address, and the source lives, until the request's last completion. That also
 ///   holds if the connection ends or the server switches pollers: a background thread then takes over the ring and the
 ///   source, and waits for that completion.
+///
+/// A connection that is closed with unsent output after a zero-copy send is reset, so that the kernel releases its replies.
 pub unsafe trait RingSource: Sized + Send + 'static {
     /// The name of the poller.
     const NAME: &'static str;

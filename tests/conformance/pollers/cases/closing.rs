@@ -31,6 +31,14 @@ pub fn close_now_drops_unsent_output<S: Environment>() {
     );
 }
 
+pub fn close_now_frees_a_reply_that_the_peer_never_reads<S: Environment>() {
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (_peer, conn) = fixture.client(&at);
+    let value = fixture.fill_output_with_value(conn);
+    fixture.close(conn, Close::Now);
+    fixture.until("the reply is freed", |_| value.is_unique());
+}
+
 pub fn graceful_close_sends_unsent_output_first<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
     let (mut peer, conn) = fixture.client(&at);

@@ -253,6 +253,17 @@ where
     fixture.until("all replies are freed", |_| shared.is_unique());
 }
 
+/// The new poller closes a connection whose reply the kernel may hold for the old one.
+pub fn close_now_frees_a_reply_from_before_a_switch<A: MovableSockets, B: MovableSockets>() {
+    let (mut fixture, at) = Fixture::<A>::new();
+    let (_peer, conn) = fixture.client(&at);
+    let value = fixture.fill_output_with_value(conn);
+
+    let mut fixture = fixture.switch::<B>();
+    fixture.close(conn, Close::Now);
+    fixture.until("the reply is freed", |_| value.is_unique());
+}
+
 /// Switches pollers again and again while clients send and receive.
 pub fn repeated_switches_lose_no_bytes<A, B>()
 where

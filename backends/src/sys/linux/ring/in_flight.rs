@@ -12,7 +12,7 @@ use std::io::IoSlice;
 use std::os::fd::FromRawFd as _;
 
 /// The maximum number of buffers in one vectored send.
-const PIECES: usize = 64;
+pub(super) const PIECES: usize = 64;
 /// Reply buffers larger than this are freed instead of reused.
 const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
 
@@ -51,6 +51,8 @@ pub(crate) struct FinishedSend {
     pub(crate) sent: usize,
     /// The error number, if the send failed.
     pub(crate) errno: Option<i32>,
+    /// The socket refers to the reply's memory until the peer has acknowledged the bytes that were sent.
+    pub(crate) is_lent: bool,
 }
 
 /// A receive into the caller's buffer that has ended.
@@ -243,6 +245,7 @@ impl<S: RingSource> InFlight<S> {
             reply,
             sent,
             errno,
+            is_lent: false,
         }
     }
 

@@ -36,8 +36,8 @@ impl<T> Slots<T> {
         at
     }
 
-    pub(super) fn get(&self, at: u32) -> &T {
-        let value = self.values[at as usize].as_ref();
+    pub(super) fn get_mut(&mut self, at: u32) -> &mut T {
+        let value = self.values[at as usize].as_mut();
         value.expect("nothing follows the last completion of a request")
     }
 
