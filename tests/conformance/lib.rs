@@ -28,7 +28,8 @@
 //! A case that fails quotes the rules of the contract that it checks. No case hangs: one that waits in vain fails, and says
 //! what it has waited for.
 
-#![forbid(unsafe_code)]
+// The unit tests include the example rings of `benches/plugins`.
+#![cfg_attr(not(test), forbid(unsafe_code))]
 #![cfg_attr(
     not(test),
     expect(
@@ -36,6 +37,12 @@
         reason = "the fixtures also serve the cases that only the built-in backends have"
     )
 )]
+
+// The example rings reach the backends and the seams through the package of the benchmarks.
+#[cfg(all(test, target_os = "linux", feature = "slow-tests"))]
+extern crate self as dovetail_bench;
+#[cfg(all(test, target_os = "linux", feature = "slow-tests"))]
+use {dovetail_backends as backends, dovetail_seam as seam};
 
 // The macros expand to calls into these modules.
 #[doc(hidden)]

@@ -18,6 +18,10 @@ mod built_in;
 #[cfg(test)]
 #[path = "../../../engine/seam/src/poller/example.rs"]
 mod example;
+#[cfg(all(test, target_os = "linux", feature = "slow-tests"))]
+#[expect(dead_code, reason = "no registry takes the entries here")]
+#[path = "../../../benches/plugins/src/ring.rs"]
+mod example_rings;
 #[cfg(test)]
 mod handshakes;
 #[cfg(test)]

@@ -14,6 +14,7 @@ use dovetail_backends::poller::tls::Tls;
 fn switch<A: MovableSockets, B: MovableSockets<Peer = A::Peer>>() {
     switches::connections_in_every_state_survive_a_switch::<A, B>();
     switches::replies_that_wait_in_the_kernel_keep_their_bytes::<A, B>();
+    switches::close_now_frees_a_reply_from_before_a_switch::<A, B>();
     switches::repeated_switches_lose_no_bytes::<A, B>();
     switches::values_keep_their_order_across_switches::<A, B>();
     switches::a_refused_attempt_fails_after_a_switch::<A, B>();
@@ -65,6 +66,22 @@ pairs! {
     from_epoll_to_epoll_with_tls: Epoll => Tls<Epoll>;
     #[ignore = "needs io_uring"]
     from_io_uring_to_io_uring_with_tls: IoUring => Tls<IoUring>;
+}
+
+/// No built-in poller has reported sends. `benches/plugins` runs the whole suite for its rings, but not with a sanitizer.
+#[cfg(all(target_os = "linux", feature = "slow-tests"))]
+mod io_uring_examples {
+    use super::{KernelSockets, switch};
+    use crate::pollers::example_rings::{SqPoll, ZeroCopy};
+    use dovetail_backends::poller::io_uring::Uring;
+
+    pairs! {
+        KernelSockets => KernelSockets,
+        #[ignore = "needs io_uring"]
+        from_sqpoll_to_zero_copy: Uring<SqPoll> => Uring<ZeroCopy>;
+        #[ignore = "needs io_uring"]
+        from_zero_copy_to_sqpoll: Uring<ZeroCopy> => Uring<SqPoll>;
+    }
 }
 
 mod threads {
