@@ -81,11 +81,12 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// `EINTR` when a signal interrupts the wait.
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError>;
-    /// Whether a wait may have found that the peer has ended its stream, or that the connection has failed. The poller asks
-    /// only an [edge-triggered](Trigger::Edge) source, after a receive that has not filled its buffer.
+    /// Whether a receive that has not filled its buffer may have left something in the socket. A receive stops before the end
+    /// of the stream, an error or urgent data, and on a unix socket after passed descriptors. The poller asks only an
+    /// [edge-triggered](Trigger::Edge) source.
     ///
-    /// With the default, the poller receives until `EAGAIN`. A source that knows, as from `EPOLLRDHUP`, saves that last call.
-    fn may_have_hung_up(&self, _token: u64) -> bool {
+    /// With the default, the poller receives until `EAGAIN`. A source that can rule these out saves that last call.
+    fn may_stop_early(&self, _token: u64) -> bool {
         true
     }
     /// Checks that `fd` can be watched.

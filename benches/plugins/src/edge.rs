@@ -12,14 +12,16 @@ use std::time::Duration;
 
 /// Epoll reports these without being asked.
 const BROKEN: EventFlags = EventFlags::ERR.union(EventFlags::HUP);
+/// The end of the stream, and urgent data. A receive stops before either.
+const STOPS: EventFlags = EventFlags::RDHUP.union(EventFlags::PRI);
 
 pub(crate) struct Edge {
     epoll: OwnedFd,
     /// The flag with which each descriptor is registered.
     pub(crate) mode: EventFlags,
     events: Vec<Event>,
-    /// The tokens of the sockets whose peer sends nothing more.
-    hung_up: BTreeSet<u64>,
+    /// The tokens of the sockets in which a receive may stop early.
+    stopping: BTreeSet<u64>,
     calls: u64,
 }
 
@@ -32,7 +34,7 @@ impl ReadySource for Edge {
             epoll: epoll::create(CreateFlags::CLOEXEC).map_err(failed("epoll_create1"))?,
             mode: EventFlags::ET,
             events: Vec::with_capacity(1024),
-            hung_up: BTreeSet::new(),
+            stopping: BTreeSet::new(),
             calls: 0,
         })
     }
@@ -46,14 +48,14 @@ impl ReadySource for Edge {
     ) -> Result<(), SystemError> {
         let data = EventData::new_u64(token);
         let mut flags = self.mode;
-        flags.set(EventFlags::IN | EventFlags::RDHUP, wanted.read);
+        flags.set(EventFlags::IN | STOPS, wanted.read);
         flags.set(EventFlags::OUT, wanted.write);
 
         self.calls += 1;
         let done = if was == Interest::NONE {
             epoll::add(&self.epoll, fd, data, flags)
         } else if wanted == Interest::NONE {
-            self.hung_up.remove(&token);
+            self.stopping.remove(&token);
             epoll::delete(&self.epoll, fd)
         } else {
             epoll::modify(&self.epoll, fd, data, flags)
@@ -69,11 +71,11 @@ impl ReadySource for Edge {
 
         for Event { flags, data } in self.events.drain(..) {
             let token = data.u64();
-            if flags.intersects(EventFlags::RDHUP | BROKEN) {
-                self.hung_up.insert(token);
+            if flags.intersects(STOPS | BROKEN) {
+                self.stopping.insert(token);
             }
             let can = Interest {
-                read: flags.intersects(EventFlags::IN | BROKEN),
+                read: flags.intersects(EventFlags::IN | STOPS | BROKEN),
                 write: flags.intersects(EventFlags::OUT | BROKEN),
             };
             ready.push(Ready { token, can });
@@ -81,8 +83,8 @@ impl ReadySource for Edge {
         Ok(())
     }
 
-    fn may_have_hung_up(&self, token: u64) -> bool {
-        self.hung_up.contains(&token)
+    fn may_stop_early(&self, token: u64) -> bool {
+        self.stopping.contains(&token)
     }
 
     fn syscalls(&self) -> Option<u64> {

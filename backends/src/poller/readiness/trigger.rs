@@ -93,8 +93,8 @@ impl<S: ReadySource> Readiness<S> {
     #[inline]
     pub(super) fn on_short_receive(&mut self, id: ConnId) -> bool {
         let token = id.to_bits();
-        // The end of the stream has no edge of its own if it has arrived together with the last bytes.
-        if S::TRIGGER == Trigger::Edge && self.source.may_have_hung_up(token) {
+        // What the receive has left causes no further edge if it has arrived together with these bytes.
+        if S::TRIGGER == Trigger::Edge && self.source.may_stop_early(token) {
             return true;
         }
         self.on_exhausted(token, Interest::READ);
