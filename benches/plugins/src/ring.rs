@@ -17,7 +17,7 @@ use dovetail_bench::seam::poller::{OpenOptions, RingFeatures, SystemError};
 
 const IDLE_MS: Parameter = Parameter::integer(
     "idle-ms",
-    10,
+    1,
     1..=10_000,
     "how long the kernel's thread spins before it sleeps",
 );
