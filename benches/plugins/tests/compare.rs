@@ -70,7 +70,8 @@ fn command_of_the_poller_tutorial_exports_a_figure() {
 #[ignore = "needs io_uring"]
 fn commands_of_the_poller_tutorial_compare_the_rings() {
     let page = include_str!("../../../docs/writing-a-poller.md");
-    for ring in ["sqpoll", "zero-copy"] {
+    // The value of a directive on the command line is part of each name.
+    for (ring, suffix) in [("sqpoll", ""), ("zero-copy", "-no")] {
         let command = page
             .lines()
             .filter_map(|line| line.strip_prefix("cargo run --release -- "))
@@ -79,7 +80,9 @@ fn commands_of_the_poller_tutorial_compare_the_rings() {
 
         let folder = folder(ring);
         let record = compare(&folder, command, &["seconds=0.05", "cores=free"]).unwrap();
-        assert_measured(&record, &["dovetail-io_uring", &format!("dovetail-{ring}")]);
+        for poller in ["io_uring", ring] {
+            assert_measured(&record, &[&format!("dovetail-{poller}{suffix}")]);
+        }
         let figure = read(&folder, "paper/pollers-system-calls-per-request.svg");
         assert!(figure.contains(ring), "{figure}");
     }
