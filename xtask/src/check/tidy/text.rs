@@ -121,6 +121,8 @@ mod tests {
         let text = concat!("//! A.\n#[expect(unsafe", "_code)]\n");
         assert_eq!(findings("a.rs", text), [(2, "unsafe")]);
         assert_eq!(findings("backends/src/lib.rs", text), []);
+        assert_eq!(findings("benches/plugins/src/ring.rs", text), []);
+        assert_eq!(findings("benches/plugins/src/a.rs", text), [(2, "unsafe")]);
     }
 
     #[test]
