@@ -440,6 +440,7 @@ impl WatchedBus {
             }
             Some(primary) => {
                 self.server.has_paused_writes = false;
+                self.server.synced_with = Some(primary);
                 let offset = bus
                     .offset_of(primary)
                     .filter(|offset| *offset != self.server.offset);
