@@ -531,7 +531,9 @@ impl<S: RingSource> Ring<S> {
             let mut completions = self.ring.completion();
             for entry in completions.by_ref() {
                 self.calls.cqes += 1;
-                done.extend(self.in_flight.decode(&entry, sent));
+                if let Some(completion) = self.in_flight.decode(&entry, sent) {
+                    done.push_back(completion);
+                }
             }
             drop(completions);
             if !self.ring.submission().cq_overflow() {
