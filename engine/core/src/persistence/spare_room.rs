@@ -5,7 +5,7 @@
 //! Invariant: the room grows only into memory that was free when it first grew, and that the dataset has not taken since.
 
 use super::held_writes::HeldWrites;
-use super::save_method::free_memory;
+use super::save_method::{free_memory, purge_if_short};
 use dovetail_base::Micros;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
@@ -14,6 +14,8 @@ use dovetail_seam::log_event;
 const PATIENCE: Micros = Micros::from_millis(250);
 /// About what the packer and the output of a replica take beside the buffers.
 pub(super) const OTHER_BUFFER_BYTES: u64 = 8 << 20;
+/// Memory that the dataset frees is returned to the kernel in steps of this size, if memory is short.
+const PURGE_STEP_BYTES: u64 = 4 << 20;
 
 /// The room that the buffers have beyond their limit.
 #[derive(Debug, Default)]
@@ -22,6 +24,8 @@ pub(super) struct SpareRoom {
     held_writes: HeldWrites,
     /// The used memory at which no memory is free. `None` until writers have waited.
     ceiling: Option<u64>,
+    /// The most memory that was used outside the buffers since the last purge.
+    others_peak: u64,
 }
 
 /// The state of the buffers.
@@ -39,6 +43,8 @@ impl SpareRoom {
 
     /// Adapts the room to the `buffers`. Returns for how long writers have waited since the last call.
     pub(super) fn update(&mut self, now: Micros, buffers: Buffers, host: &mut dyn Host) -> Micros {
+        self.purge_freed_memory(buffers, host);
+
         let waited = self.held_writes.update(now, buffers.hold_writes);
         if self.held_writes.have_waited(PATIENCE) {
             self.ceiling.get_or_insert_with(|| find_ceiling(host));
@@ -54,6 +60,17 @@ impl SpareRoom {
             self.bytes = self.bytes.min(usize::try_from(spare).unwrap_or(usize::MAX));
         }
         waited
+    }
+
+    /// Values that expire or are deleted move into the buffers. The allocator would keep their pages for some seconds, and give
+    /// the buffers new ones.
+    fn purge_freed_memory(&mut self, buffers: Buffers, host: &mut dyn Host) {
+        let others = host.used_memory().saturating_sub(buffers.bytes as u64);
+        self.others_peak = self.others_peak.max(others);
+        if self.others_peak - others >= PURGE_STEP_BYTES {
+            self.others_peak = others;
+            purge_if_short(host);
+        }
     }
 }
 
@@ -71,4 +88,71 @@ fn find_ceiling(host: &mut dyn Host) -> u64 {
     );
     host.log(log_event::SAVE_HOLDS_WRITES, &line);
     stats.used_memory + free
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_seam::host::{
+        AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost, ProcessStats,
+    };
+    use dovetail_seam::log_event::LogEvent;
+
+    const MB: u64 = 1 << 20;
+
+    /// A process whose allocator returns pages only when it is purged.
+    struct Process(ProcessStats);
+
+    impl ProcessHost for Process {
+        fn process_stats(&mut self) -> ProcessStats {
+            self.0.clone()
+        }
+    }
+
+    impl AllocatorHost for Process {
+        fn used_memory(&mut self) -> u64 {
+            self.0.used_memory
+        }
+
+        fn purge_memory(&mut self) {
+            self.0.rss = self.0.used_memory;
+        }
+    }
+
+    impl LogHost for Process {
+        fn log(&mut self, _event: LogEvent, _line: &str) {}
+    }
+
+    impl ForkHost for Process {}
+    impl NetworkHost for Process {}
+    impl ConfigHost for Process {}
+
+    /// The highest resident memory while 60 of 140 MB move from the dataset into the buffers.
+    fn peak_with(available_memory: u64) -> u64 {
+        let mut process = Process(ProcessStats {
+            used_memory: 140 * MB,
+            rss: 140 * MB,
+            available_memory,
+            ..ProcessStats::default()
+        });
+        let mut room = SpareRoom::default();
+        let mut peak = 0;
+        for moved in 0..60 {
+            let buffers = Buffers {
+                bytes: moved << 20,
+                limit: 8 << 20,
+                hold_writes: false,
+            };
+            room.update(Micros(0), buffers, &mut process);
+            process.0.rss += MB;
+            peak = peak.max(process.0.rss);
+        }
+        peak
+    }
+
+    #[test]
+    fn pages_of_captured_values_are_returned_only_if_memory_is_short() {
+        assert_eq!(peak_with(155 * MB), 144 * MB);
+        assert_eq!(peak_with(1000 * MB), 200 * MB);
+    }
 }
