@@ -33,6 +33,9 @@ rustix.workspace = true
 
 [dev-dependencies]
 dovetail-conformance.workspace = true
+
+# Dovetail's own lints do not apply to this crate.
+[lints]
 "#;
 
 /// Creates the crate, or links an existing one to this checkout, and says what to do next.
