@@ -52,18 +52,21 @@ pub(super) fn put(trial: Trial<'_>, row: &mut Row, measurement: &Measurement, sh
 
 fn put_latencies(row: &mut Row, recorder: &Recorder) {
     let all = recorder.latencies();
-    for percent in supported(recorder, &all, &PERCENTILES) {
-        row.put(
-            P99.named(format!("p{percent} latency")),
-            all.micros_at(percent),
-        );
-    }
+    let mut put = |name: &str, latencies: &Latencies, percentiles: &[f64]| {
+        let supported = supported(recorder, latencies, percentiles);
+        for percent in percentiles {
+            let metric = P99.named(format!("p{percent} {name}"));
+            if supported.contains(percent) {
+                row.put(metric, latencies.micros_at(*percent));
+            } else {
+                row.withhold(&metric);
+            }
+        }
+    };
+    put("latency", &all, &PERCENTILES);
     if recorder.commands().count() > 1 {
         for (command, latencies) in recorder.commands() {
-            for percent in supported(recorder, latencies, &OF_COMMANDS) {
-                let metric = P99.named(format!("p{percent} latency of {command}"));
-                row.put(metric, latencies.micros_at(percent));
-            }
+            put(&format!("latency of {command}"), latencies, &OF_COMMANDS);
         }
     }
 
@@ -167,6 +170,19 @@ mod tests {
             names.map(|name| row.get(P99.named(name)).map(f64::floor)),
             [Some(900.0), None, Some(100.0), Some(900.0), None]
         );
+    }
+
+    #[test]
+    fn percentile_that_one_round_cannot_support_is_shown_for_none() {
+        let mut all = row("rate=1", "a", "", &[]);
+        for gets in [1_000, 900, 1_000] {
+            let mut round = row("rate=1", "a", "", &[]);
+            put_latencies(&mut round, &run(gets, 0, 1).recorder);
+            all.add_rounds(round);
+        }
+        let is_shown =
+            ["p90 latency", "p99 latency"].map(|name| all.get(P99.named(name)).is_some());
+        assert_eq!(is_shown, [true, false]);
     }
 
     #[test]

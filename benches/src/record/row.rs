@@ -1,6 +1,7 @@
 //! The result of a benchmark: a row with the metrics of one system in one scenario.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,9 @@ pub(crate) struct Row {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) settings: Vec<String>,
     pub(crate) metrics: Vec<Series>,
+    /// The labels of the metrics that some round could not measure. A median of the other rounds would not fit the rest of the row.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) withheld: Vec<String>,
     /// The latencies of each command, in all rounds together.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) histograms: BTreeMap<String, StoredHistogram>,
@@ -174,6 +178,7 @@ impl Row {
             kind: system.kind.clone(),
             settings: system.settings.clone(),
             metrics: Vec::new(),
+            withheld: Vec::new(),
             histograms: BTreeMap::new(),
             invalid: None,
             notes: Vec::new(),
@@ -195,6 +200,11 @@ impl Row {
                 values: vec![value],
             });
         }
+    }
+
+    /// Notes that this round cannot measure a metric, so the row shows it for no round.
+    pub(crate) fn withhold(&mut self, metric: &Metric<String>) {
+        add_new(&mut self.withheld, [metric.label()]);
     }
 
     fn add_series(&mut self, series: Series) {
@@ -232,6 +242,18 @@ impl Row {
                 StoredHistogram::of(latencies.histogram()),
             );
         }
+    }
+
+    /// A recorder that has only the histograms of the row.
+    pub(crate) fn recorded_latencies(&self) -> Recorder {
+        let mut recorder = Recorder::of(self.histograms.keys());
+        for (command, stored) in self.histograms.values().enumerate() {
+            for step in stored.decoded().iter_recorded() {
+                let latency = Duration::from_nanos(step.value_iterated_to());
+                recorder.record(command, latency, step.count_at_value());
+            }
+        }
+        recorder
     }
 
     fn add_histogram(&mut self, command: String, histogram: StoredHistogram) {
@@ -349,6 +371,10 @@ impl Row {
         for series in again.metrics {
             self.add_series(series);
         }
+        add_new(&mut self.withheld, again.withheld);
+        self.metrics
+            .retain(|series| !self.withheld.contains(&series.label));
+
         for (command, histogram) in again.histograms {
             self.add_histogram(command, histogram);
         }

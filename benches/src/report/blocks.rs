@@ -74,6 +74,13 @@ fn shorten<'a>(rows: impl IntoIterator<Item = &'a Row>, section: &Section) -> Ve
     rows.into_iter().map(short).collect()
 }
 
+/// What [`shortened`] takes from the names of the systems, if that says more than which server they are: `tls` for `dovetail-tls-epoll`.
+pub(super) fn common_variant(section: &Section) -> Option<&str> {
+    let prefix = &section.rows.first()?.system[..common_prefix(&section.rows)];
+    let (_server, variant) = prefix.trim_end_matches(['-', ' ']).split_once(['-', ' '])?;
+    Some(variant)
+}
+
 /// The parameters that all rows of a section share.
 pub(crate) fn common_parameters(section: &Section) -> Scenario {
     let rows = &section.rows;

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use super::bars::{self, Titles};
-use super::blocks::{Block, blocks, common_parameters, shortened};
+use super::blocks::{Block, blocks, common_parameters, common_variant, shortened};
 use super::canvas::Figure;
 use super::chart::HALF;
 use super::screen::Screen;
@@ -125,6 +125,8 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
         None => capital(&section.title),
     };
 
+    let variant = common_variant(section).map_or(String::new(), |name| format!(" ({name})"));
+
     let mut files = Vec::new();
     for (name, table) in (section.facts().exported)(section) {
         files.push((name.to_owned(), "csv", csv(&table)));
@@ -161,7 +163,7 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
                 format!("{title} part {part}")
             };
             let titles = Titles {
-                heading: &format!("{subject}: {name}"),
+                heading: &format!("{subject}: {name}{variant}"),
                 about: "",
                 axis: title,
             };
@@ -181,7 +183,7 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
                 "" => format!("{subject}: {title}"),
                 own if own == title => block.caption.clone(),
                 own => format!("{own}: {title}"),
-            };
+            } + &variant;
             chart.width = HALF;
             chart.height = chart.height.min(HEIGHT);
             files.push(svg(name, chart.titled()));
@@ -279,6 +281,17 @@ mod tests {
             file_name("Eviction hits, % ../web12"),
             "eviction-hits-web12"
         );
+    }
+
+    #[test]
+    fn heading_names_what_all_systems_share() {
+        let rows = ["dovetail-tls-epoll", "dovetail-tls-poll"];
+        let section = Section {
+            rows: rows.map(|name| row("w=get", name, "us", &[1.0])).into(),
+            ..Section::default()
+        };
+        let svg = files(&section, |_| None).remove(2).2;
+        assert!(svg.contains("us (tls)"), "{svg}");
     }
 
     #[test]

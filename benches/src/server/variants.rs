@@ -391,7 +391,13 @@ impl Value {
             _ => return None,
         }
 
-        variant.name = format!("{}-{}", system.name, self.name);
+        variant.name = match &self.effect {
+            // Such a value says nothing without its directive.
+            Effect::Directive { name, value } if ["yes", "no"].contains(&value.as_str()) => {
+                format!("{} {name}={value}", system.name)
+            }
+            _ => format!("{}-{}", system.name, self.name),
+        };
         Some(variant)
     }
 }
@@ -478,6 +484,7 @@ mod tests {
                 "tls=yes,no shards=3 server=redis",
                 "redis-tls-cluster3 redis-plain-cluster3",
             ),
+            ("activedefrag=no", "dovetail activedefrag=no redis"),
             ("hz=1,9", "dovetail-1 dovetail-9 redis-1 redis-9"),
             (
                 "snapshot=fork,slices",

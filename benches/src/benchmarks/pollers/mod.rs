@@ -96,6 +96,7 @@ fn round(round: &mut Round) -> Result<()> {
         Some(running) => measure(running, turns, row),
         None => Ok(()),
     })?;
+    round.results.rows.iter_mut().for_each(put_latencies);
 
     // The turns are too short to show a course over time, so the first round has a longer run for that.
     if round.number == 0 {
@@ -117,19 +118,12 @@ fn replaces_loads(params: &Parameters) -> bool {
 
 fn measure(running: &mut Running, turns: u32, row: &mut Row) -> Result<()> {
     let measurement = running.measure_turn(turns, row)?;
-    let (recorder, counters) = (&measurement.recorder, &measurement.counters);
-    let requests = recorder.served();
-
-    let latencies = recorder.latencies();
-    let micros_at = |percent| (latencies.count() > 0).then(|| latencies.micros_at(percent));
-    row.put(P99, micros_at(99.0));
+    let (counters, requests) = (&measurement.counters, measurement.recorder.served());
     row.put(SYSCALLS, counters.syscalls.map(|calls| calls / requests));
-    row.put(P50, micros_at(50.0));
     row.put(
         PER_WAKEUP,
         counters.wakeups.map(|wakeups| requests / wakeups),
     );
-    metrics::put_commands(row, recorder);
 
     let replay = running.clients.replay();
     row.put(
@@ -137,6 +131,17 @@ fn measure(running: &mut Running, turns: u32, row: &mut Row) -> Result<()> {
         replay.map(|replay| replay.recording().connections as f64),
     );
     Ok(())
+}
+
+/// Adds the percentiles of all turns together. A rare stall is in few turns, so the median of their percentiles would hide it.
+fn put_latencies(row: &mut Row) {
+    let recorder = row.recorded_latencies();
+    let latencies = recorder.latencies();
+    if latencies.count() > 0 {
+        row.put(P99, latencies.micros_at(99.0));
+        row.put(P50, latencies.micros_at(50.0));
+    }
+    metrics::put_commands(row, &recorder);
 }
 
 fn show_course(trial: Trial<'_>, row: &mut Row) -> Result<()> {
@@ -180,4 +185,25 @@ fn expected_seconds(run: Outline<'_>) -> f64 {
     };
     let sample = SAMPLE.first_in(run.params).as_secs_f64();
     run.systems.len() as f64 * (run.rounds + 1.0) * (setup.start + sample + 0.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::Recorder;
+    use crate::record::row::row;
+
+    #[test]
+    fn stall_in_one_turn_counts_towards_the_percentile_of_the_round() {
+        let mut row = row("load=busy", "epoll", "", &[]);
+        for micros in [10, 10, 900, 10] {
+            let mut turn = Recorder::of(["get"]);
+            turn.record(0, Duration::from_micros(micros), 100);
+            row.keep_histograms(&turn);
+        }
+        put_latencies(&mut row);
+
+        let shown = [P50, P99].map(|metric| row.get(metric).map(f64::floor));
+        assert_eq!(shown, [Some(10.0), Some(900.0)]);
+    }
 }
