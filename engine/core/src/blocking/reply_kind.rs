@@ -85,7 +85,7 @@ fn note_if_durable(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>,
 }
 
 /// Tells the client's queue of delayed replies what the reply from `start` on must wait for: the
-/// disk and the replicas after a write, a majority after a linearizable read, or nothing.
+/// disk and the replicas after a write, the acknowledgements of what a read shows, or nothing.
 fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: ReplyStart) {
     if ctx
         .server
@@ -147,8 +147,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     let uses_data = is_handover
         || row.flags.intersects(USES_DATA)
         || row.spec.traits.intersects(Traits::RUNS_QUEUE);
-    let is_linearizable_primary = replication.is_linearizable() && !replication.is_replica();
-    if is_linearizable_primary && uses_data {
+    if uses_data && !replication.is_replica() {
         let range = start.reply_bytes..end;
         ctx.server.clients.note_read_reply(ctx.conn, range);
     }

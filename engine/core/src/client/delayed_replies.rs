@@ -74,7 +74,7 @@ struct Batch {
     replies: ReplyBuf,
     /// The byte ranges in `replies` that answer write commands.
     write_replies: Vec<Range<usize>>,
-    /// The byte ranges that answer reads of a linearizable shard.
+    /// The byte ranges that answer reads, if replies wait for acknowledgements.
     read_replies: Vec<Range<usize>>,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct DelayedReplies {
     bytes: usize,
     memory: usize,
     spliced: usize,
-    /// Positions of the replies to writes and to reads of a linearizable shard, among those of the current iteration.
+    /// Positions of the replies to writes and to such reads, among those of the current iteration.
     iteration_replies: Vec<(Range<usize>, Access)>,
     /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
@@ -172,7 +172,7 @@ impl DelayedReplies {
         places
     }
 
-    /// Records that the byte ranges `places` of this iteration's output answer reads that a majority must confirm.
+    /// Records that the byte ranges `places` of this iteration's output answer reads that may wait for acknowledgements.
     pub(super) fn note_read_replies(&mut self, places: impl Iterator<Item = Range<usize>>) {
         self.iteration_replies
             .extend(places.map(|at| (at, Access::Read)));

@@ -28,15 +28,23 @@ enum ReadRound {
     ConfirmedAt(u64),
 }
 
-/// The error line for a read that no majority has confirmed.
-fn unconfirmed_read(is_in_cluster: bool) -> String {
-    format!("-{}\r\n", no_quorum_error(is_in_cluster))
+/// The error line for a read that has waited in vain.
+fn unconfirmed_read(is_linearizable: bool, is_in_cluster: bool) -> String {
+    let error = if is_linearizable {
+        no_quorum_error(is_in_cluster)
+    } else {
+        "UNCERTAIN The reply could show a write that is not acknowledged. The command has changed no data."
+    };
+    format!("-{error}\r\n")
 }
 
-/// Replaces the replies that wait for the rounds of a term that has ended by errors.
+/// Replaces the replies that wait for acknowledgements by errors, because this server will get none.
 #[cold]
 fn abandon_replies(server: &mut ServerState) {
-    let read = unconfirmed_read(server.cluster.is_some());
+    let read = unconfirmed_read(
+        server.replication.is_linearizable(),
+        server.cluster.is_some(),
+    );
     let errors = Errors {
         write: UNCERTAIN,
         read: read.as_bytes(),
@@ -83,7 +91,10 @@ fn send_delayed_replies(
         // Replies that have waited too long for replicas, or whose write the AOF has lost, become errors.
         let may_fail = aof_error.is_some() || conn.delayed.is_older_than(overdue_before);
         if may_fail {
-            let read = unconfirmed_read(server.cluster.is_some());
+            let read = unconfirmed_read(
+                server.replication.is_linearizable(),
+                server.cluster.is_some(),
+            );
             let errors = Errors {
                 write: UNCERTAIN,
                 read: read.as_bytes(),

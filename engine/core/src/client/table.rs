@@ -42,7 +42,7 @@ pub(crate) struct Clients {
     /// For each reply to a write in this iteration, in order: its connection and its byte range in the output. One list
     /// serves all connections because it is rarely read: only when replies must be delayed.
     write_replies: Vec<(ConnId, Range<usize>)>,
-    /// The same for replies that show data of a linearizable shard, and change nothing.
+    /// The same for replies that show data and change nothing, if replies wait for acknowledgements.
     read_replies: Vec<(ConnId, Range<usize>)>,
     /// Connections to close at the end of the iteration, after their replies were collected.
     pub(super) to_close: Vec<ConnId>,
@@ -226,7 +226,7 @@ impl Clients {
         self.write_replies.push((conn, range));
     }
 
-    /// Like [`Self::note_write_reply`], for a read that a majority must confirm. A command that blocks has no reply yet.
+    /// Like [`Self::note_write_reply`], for a read that may wait for acknowledgements. A command that blocks has no reply yet.
     #[inline]
     pub(crate) fn note_read_reply(&mut self, conn: ConnId, range: Range<usize>) {
         if !range.is_empty() {

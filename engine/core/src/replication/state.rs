@@ -145,6 +145,8 @@ pub(crate) struct Replication {
     policy_waits: bool,
     /// Whether it gets those of the link, instead of those of the replicas.
     policy_counts_link: bool,
+    /// This server was a primary that waited for acknowledgements, and has become a replica in this iteration.
+    pub(super) has_stopped_waiting: bool,
     copies: u32,
     pub(super) restriction: ReplicationRestriction,
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
@@ -191,6 +193,7 @@ impl Replication {
             ack_policy: (ASYNCHRONOUS.open)(1, ParameterValues::NONE),
             policy_waits: false,
             policy_counts_link: false,
+            has_stopped_waiting: false,
             copies: 1,
             restriction: ReplicationRestriction::None,
             log_to_stream_offset: 0,

@@ -52,8 +52,10 @@ pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
 
 pub(super) const REFUSED: &str = "-UNCERTAIN Too few replicas have acknowledged this write in time. It may or may not take effect.\r\n";
 
+const UNCONFIRMED: &str = "-UNCERTAIN The reply could show a write that is not acknowledged. The command has changed no data.\r\n";
+
 #[test]
-fn after_the_timeout_only_replies_to_writes_become_errors() {
+fn after_the_timeout_only_replies_with_data_become_errors() {
     let (mut rig, client) = rig_without_acknowledgements();
     let lines = [
         "SET a 1",
@@ -69,8 +71,21 @@ fn after_the_timeout_only_replies_to_writes_become_errors() {
     ];
     assert_eq!(rig.run(client, &lines), "");
     rig.advance_ms(2_000);
-    let expected = format!("{REFUSED}$1\r\n1\r\n$1\r\n2\r\n+OK\r\n$1\r\n3\r\n{REFUSED}");
+    let expected = format!("{REFUSED}{UNCONFIRMED}{UNCONFIRMED}+OK\r\n{UNCONFIRMED}{REFUSED}");
     assert_eq!(rig.received(client), expected);
+}
+
+#[test]
+fn a_demotion_shows_no_reader_an_unacknowledged_write() {
+    let (mut rig, writer) = rig_without_acknowledgements();
+    let (reader, operator) = (rig.connect(), rig.connect());
+    rig.run(writer, &["SADD s 1"]);
+    assert_eq!(rig.run(reader, &["SMEMBERS s", "PING", "SADD s 1"]), "");
+
+    rig.run(operator, &["REPLICAOF 127.0.0.1 7000"]);
+    let expected = format!("{UNCONFIRMED}+PONG\r\n{UNCONFIRMED}");
+    assert_eq!(rig.received(reader), expected);
+    assert_eq!(rig.run(reader, &["PING"]), "+PONG\r\n");
 }
 
 #[test]

@@ -106,9 +106,9 @@ impl AckPolicyEntry {
     /// Gives the policy the acknowledgements of the server's [link](super::ReplicationLink) instead of those of its
     /// replicas. This is for experiments: `docs/writing-a-link.md` has one.
     ///
-    /// The only promise is that a primary replies to a command that has changed data after the link has acknowledged the
-    /// change. After `repl-ack-timeout-ms` it replies `UNCERTAIN` instead, and if it becomes a replica first, it closes the
-    /// connection. Nothing is promised about reads, restarts or failovers: the shard is not linearizable, and its replicas
+    /// The only promise is that a primary confirms or shows a change after the link has acknowledged it. After
+    /// `repl-ack-timeout-ms`, or if it becomes a replica first, it replies `UNCERTAIN` instead; in the second case, a writer loses
+    /// its connection. Nothing is promised about restarts or failovers: the shard is not linearizable, and its replicas
     /// are asynchronous. Selecting another `replication-mode` ends the promise, also for replies that already wait.
     ///
     /// The start and `CONFIG SET` refuse the policy without a link, in a cluster, and with `replication-log` or

@@ -209,11 +209,12 @@ impl Replication {
         self.quorum.as_ref()?.voter.marker()
     }
 
-    /// Whether a term has ended since the last call, so that no round will confirm the replies that wait.
+    /// Whether a term or the role of primary has ended since the last call, so that nothing will confirm the replies that wait.
     #[inline]
     pub(crate) fn take_abandoned_replies(&mut self) -> bool {
         let quorum = self.quorum.as_deref_mut();
-        quorum.is_some_and(|quorum| std::mem::take(&mut quorum.has_abandoned_replies))
+        let has_term_ended = quorum.is_some_and(|it| std::mem::take(&mut it.has_abandoned_replies));
+        std::mem::take(&mut self.has_stopped_waiting) || has_term_ended
     }
 
     /// Notes that the dataset has a part of a change, or is gone, so that its marker does not describe it.
