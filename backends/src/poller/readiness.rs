@@ -156,6 +156,18 @@ enum Processed {
 }
 
 impl<S: ReadySource> Readiness<S> {
+    /// The socket of a connection, for options and questions that the poller does not have. Only the poller may read or write it.
+    pub fn socket(&self, id: ConnId) -> Option<BorrowedFd<'_>> {
+        Some(self.sockets.table.get(id)?.fd.as_fd())
+    }
+
+    /// The connections that the last wait has found ready, and [`Poller::next`] has not served yet.
+    pub fn ready_connections(&self) -> impl Iterator<Item = ConnId> {
+        let ready = self.ready[self.at..].iter();
+        let ids = ready.map(|ready| ConnId::from_bits(ready.token));
+        ids.filter(|id| self.sockets.table.get(*id).is_some())
+    }
+
     /// Changes the events that the socket is watched for (read, write), if the connection's state now needs others.
     fn update_interest(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {

@@ -1,6 +1,7 @@
 //! Stream sockets, TCP and unix: listen, accept, connect, receive, send, options.
 
 pub use super::native::{SYSLOG_SOCKET, abstract_address, backlog_limit, limit_unsent};
+pub use super::os::timestamps::{enable_timestamps, last_arrival, take_departure};
 
 use super::native::SEND_FLAGS;
 use super::os::fd::open_socket as open;

@@ -3,11 +3,12 @@
 //! A connection to a cluster is a client with one socket to each primary. Its replies count in the order of its requests.
 
 use std::io::{BufRead as _, ErrorKind, Write as _};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Error, Result, bail, ensure};
 use dovetail_backends::poller::Standard;
 use dovetail_backends::sys::process::{descriptors_in_use, raise_descriptor_limit};
+use dovetail_backends::sys::socket::{enable_timestamps, last_arrival, take_departure};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{self, Event, OpenOptions, Poller as _, Switchable as _};
@@ -35,6 +36,13 @@ pub(super) enum Arrival {
     Replies(usize, u64),
     /// The server has closed the connection.
     End(usize),
+}
+
+/// When a send has left a socket, and when its unread input has arrived, as far as the system tells.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timestamps {
+    pub(super) departure: Option<Instant>,
+    pub(super) arrival: Option<Instant>,
 }
 
 /// The connections, numbered from 0.
@@ -221,6 +229,29 @@ impl Connections {
         }
         interrupt::ensure_none()?;
         Ok(self.poller.wait(Some(timeout))?)
+    }
+
+    /// Has the kernel note when bytes leave and arrive. The caller must take these [`Self::timestamps`] after each wait.
+    pub(super) fn enable_timestamps(&self) -> Result<()> {
+        let sockets = self.sockets.iter();
+        let mut descriptors = sockets.filter_map(|socket| self.poller.socket(socket.conn));
+        Ok(descriptors.try_for_each(enable_timestamps)?)
+    }
+
+    /// The timestamps of the sockets that the last wait has found ready, with their indexes. Take them before the events.
+    pub(super) fn timestamps(&self) -> impl Iterator<Item = (usize, Timestamps)> {
+        let instant = |time: SystemTime| {
+            let age = time.elapsed().ok()?;
+            Instant::now().checked_sub(age)
+        };
+        self.poller.ready_connections().filter_map(move |conn| {
+            let socket = self.poller.socket(conn)?;
+            let timestamps = Timestamps {
+                departure: take_departure(socket).and_then(instant),
+                arrival: last_arrival(socket).and_then(instant),
+            };
+            Some((self.socket_by_slot[conn.index()], timestamps))
+        })
     }
 
     /// Takes the next event of the last wait, and adds the replies in it to `counts`. `None` if no event is left.

@@ -8,4 +8,5 @@ pub(super) mod file_ring;
 mod filter;
 pub(super) mod process;
 pub(crate) mod ring;
+pub(super) mod timestamps;
 pub mod title;

@@ -7,4 +7,5 @@ pub(super) mod fd;
 pub(super) mod file;
 pub(super) mod file_ring;
 pub(super) mod process;
+pub(super) mod timestamps;
 pub mod title;

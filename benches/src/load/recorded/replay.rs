@@ -10,7 +10,7 @@ use dovetail_testkit::value::write_request;
 
 use super::plan::Clients;
 use super::{Action, CONTROL, Plan, Recording};
-use crate::load::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
+use crate::load::connections::{Arrival, Connections, LONG_WAIT, Timestamps, ensure_answers};
 use crate::load::replies::Scanner;
 use crate::load::{Client, Endpoint, ReplyCounts};
 use crate::measure::{Latencies, Offer, Recorder, thread_cpu_ns};
@@ -24,12 +24,6 @@ const MAX_BURST: usize = 256;
 const RESTORE_DEPTH: usize = 64;
 /// The longest sleep. After it, the replay checks its time limit.
 const MAX_SLEEP: Duration = Duration::from_millis(5);
-/// For so long after some requests, a sample polls for the reply: its own wakeup would take as long as a fast server.
-const POLLING: Duration = Duration::from_micros(300);
-/// For the other replies it sleeps, as an application does. Waking a client can be a third of the server's CPU time.
-const POLLED_ONE_IN: u32 = 5;
-/// A reply that takes longer than this is late for another reason than the wakeup, even on a virtual machine.
-const WAKEUP_MAX: Duration = Duration::from_millis(1);
 /// The length of a shorter run says more about its last reply than about its pace.
 const PACED_MIN: Duration = Duration::from_millis(50);
 
@@ -41,35 +35,6 @@ const TOLERATED_KEYS: u64 = 2;
 /// The commands of a replay's [`Recorder`]. Blocking commands are neither, because they wait for other clients.
 const READS: &str = "reads";
 pub(crate) const WRITES: &str = "writes";
-
-/// The latest read and write whose replies were polled for, if they came in time. They stand in for those that include a wakeup.
-#[derive(Debug, Default)]
-struct Polled([Option<Duration>; 2]);
-
-impl Polled {
-    /// The latency of the step `index` without the time in which the replay woke up, if it `has_slept`.
-    fn without_wakeup(
-        &mut self,
-        index: usize,
-        command: usize,
-        latency: Duration,
-        has_slept: bool,
-    ) -> Duration {
-        let polled = &mut self.0[command];
-        if is_polled(index) {
-            *polled = (!has_slept).then_some(latency);
-        }
-        match *polled {
-            Some(stand_in) if has_slept && latency < WAKEUP_MAX => stand_in,
-            _ => latency,
-        }
-    }
-}
-
-/// Whether the replay polls for the reply to this step. Multiples of the golden ratio follow no rhythm of the application.
-fn is_polled(step: usize) -> bool {
-    (step as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / u64::from(POLLED_ONE_IN)
-}
 
 /// The beginning of an error reply, for the reports. The rest can quote a key or a value, and a script can reply with anything.
 fn kind_of(error: &str) -> &'static str {
@@ -102,6 +67,26 @@ struct Lane {
     scanner: Scanner,
     /// The replies to the first of these steps.
     counts: ReplyCounts,
+    /// When the input that is read next has reached the socket, if the kernel has told.
+    arrived: Option<Instant>,
+    /// When the last send has left, if the kernel has told.
+    departed: Option<Instant>,
+}
+
+impl Lane {
+    /// Lets the latencies of the steps in the last send begin when it has left.
+    fn note(&mut self, timestamps: Timestamps) {
+        self.arrived = timestamps.arrival;
+        let Some(departure) = timestamps.departure else {
+            return;
+        };
+
+        let earlier = self.departed.replace(departure);
+        let starts = self.sent.iter_mut().rev().map(|(_, start)| start);
+        for start in starts.take_while(|start| Some(**start) > earlier) {
+            *start = departure.max(*start);
+        }
+    }
 }
 
 /// The connected clients of a recording.
@@ -119,7 +104,6 @@ pub(crate) struct Replay {
     in_flight: BTreeSet<usize>,
     /// The first error on the connection that restores the keys.
     control_error: Option<String>,
-    polled: Polled,
     /// The requests of the last run that got an error.
     failed: u64,
     /// The share of the recorded pace that the last run has reached, if it was a sample whose clients wait for their replies.
@@ -165,12 +149,14 @@ impl Replay {
             next: 0,
             in_flight: BTreeSet::new(),
             control_error: None,
-            polled: Polled::default(),
             failed: 0,
             reached_pace: None,
             log: ReplyLog::default(),
         };
         replay.ask_for_ids()?;
+        if plan.clients == Clients::AsRecorded {
+            replay.connections.enable_timestamps()?;
+        }
 
         // The application's own commands may fail here, because some of them come before the copies of their keys.
         replay.run_to(plan.first, Plan::full_speed(recording, RESTORE_DEPTH))?;
@@ -222,13 +208,13 @@ impl Replay {
             .unwrap_or_default();
         let mut recorder = Recorder::of([READS, WRITES]);
         let mut lags = Latencies::default();
-        (self.polled, self.failed) = Default::default();
+        self.failed = 0;
         let mut written = Vec::new();
         let is_open_loop = plan.clients == Clients::OpenLoop;
         let cpu_before = thread_cpu_ns();
         let begin = Instant::now();
 
-        let (mut last_event, mut polls_until) = (begin, begin);
+        let mut last_event = begin;
         // Until this time the server has held the replay back, which is no lag of the generator.
         let mut held_until = begin;
         while self.next < end || !self.in_flight.is_empty() {
@@ -250,9 +236,6 @@ impl Replay {
                     (sleep, held_until) = (MAX_SLEEP, now);
                     break;
                 }
-                if plan.clients == Clients::AsRecorded && is_polled(self.next) {
-                    polls_until = now + POLLING;
-                }
                 self.write_next(if is_open_loop { due } else { now });
                 written.push(step.connection);
                 recorder.requests += u64::from(step.is_request());
@@ -265,10 +248,7 @@ impl Replay {
             for index in written.drain(..) {
                 self.connections.send_output(index);
             }
-            if self.in_flight.is_empty() {
-                polls_until = now;
-            }
-            if is_open_loop || now < polls_until {
+            if is_open_loop {
                 sleep = Duration::ZERO;
             } else if self.next == end && !self.in_flight.is_empty() {
                 sleep = MAX_SLEEP;
@@ -350,6 +330,14 @@ impl Replay {
     fn receive(&mut self, timeout: Duration, recorder: &mut Recorder) -> Result<bool> {
         self.connections
             .await_events(Micros(timeout.as_micros().try_into()?))?;
+
+        // These clients sleep, as those of an application do. Their own delays can be as long as those of a fast server.
+        if self.plan.clients == Clients::AsRecorded {
+            for (connection, timestamps) in self.connections.timestamps() {
+                self.lanes[connection].note(timestamps);
+            }
+        }
+
         let mut has_arrived = false;
         let mut input = Vec::new();
         loop {
@@ -362,8 +350,7 @@ impl Replay {
                 Some(Arrival::Replies(connection, _))
                     if self.recording.subscribers.contains(&connection) => {}
                 Some(Arrival::Replies(connection, _)) => {
-                    let has_slept = !timeout.is_zero() && self.plan.clients == Clients::AsRecorded;
-                    self.sort_replies(connection, &input, has_slept, recorder)?
+                    self.sort_replies(connection, &input, recorder)?
                 }
                 Some(Arrival::End(connection)) => {
                     bail!("the server closed connection {connection}")
@@ -378,11 +365,12 @@ impl Replay {
         &mut self,
         connection: usize,
         input: &[u8],
-        has_slept: bool,
         recorder: &mut Recorder,
     ) -> Result<()> {
-        let now = Instant::now();
         let lane = &mut self.lanes[connection];
+        let now = Instant::now();
+        let arrived = lane.arrived.take().unwrap_or(now);
+
         // A line ends at most one reply, so each error is counted for its own step.
         for line in input.split_inclusive(|&byte| byte == b'\n') {
             if lane.scanner.feed(line, &mut lane.counts)? == 0 {
@@ -412,9 +400,7 @@ impl Replay {
 
             if matches!(step.action, Action::Read | Action::Write) {
                 let command = usize::from(step.action == Action::Write);
-                let latency = self
-                    .polled
-                    .without_wakeup(index, command, now - start, has_slept);
+                let latency = arrived - start;
                 recorder.record(command, latency, 1);
                 self.log.note(now, latency, 1);
             }
