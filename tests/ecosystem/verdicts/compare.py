@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from pathlib import Path
 
 from truth import APPLICATIONS, Application, Server, shard
@@ -28,6 +29,11 @@ ROUNDS = 5
 WARM_UP_USERS = 10_000
 # A shown figure must be within this factor of the real one.
 ERROR_MAX = 1.5
+# A virtual machine's speed can change by a factor of 1.4 between a screen and its real runs. So after a miss both are repeated,
+# and the means of all attempts count.
+ATTEMPTS_MAX = 3
+# That drift cancels out over the whole run, so the geometric mean of a column's errors must be within this smaller factor.
+BIAS_MAX = 1.25
 # A recommendation is wrong if the runner-up is better by this factor in every round.
 NOTABLE = 1.05
 # A screen keeps a default unless another setup with the same guarantee saves 10 %.
@@ -108,13 +114,22 @@ class Comparison:
         return Server(stack, self.args.server, lines)
 
     def check_figure(self, what, shown, real):
-        real = statistics.median(real)
-        self.tally.note("figures", shown <= ERROR_MAX * real and real <= ERROR_MAX * shown, f"{self.name}, {what}: shown {shown:.3g}, real {real:.3g}")
+        self.tally.add_figure(f"{self.name}, {what}", shown, statistics.median(real))
 
     def check_choice(self, what, own, rival, factor=NOTABLE):
         is_worse = all(one > factor * other for one, other in zip(own, rival))
         medians = f"{statistics.median(own):.3g} against {statistics.median(rival):.3g}"
         self.tally.note("recommendations", not is_worse, f"{self.name}, {what}: {medians}")
+
+    def judge(self, command):
+        """Compares the screen of a command with the real runs. Returns whether it has a verdict."""
+        has_verdict = getattr(self, command)()
+        for _ in range(ATTEMPTS_MAX - 1):
+            if all(figure.is_right() for figure in self.tally.open_figures.values()):
+                break
+            has_verdict &= getattr(self, command)()
+        self.tally.close_figures()
+        return has_verdict
 
     def pollers(self):
         screen = self.ask("pollers")
@@ -234,9 +249,35 @@ class Comparison:
             self.check_figure(f"{row}, keys lost", screen.figure(row, "other keys lost"), [lost])
 
 
+class Figure:
+    """What a screen has shown and what was real, in each attempt."""
+
+    def __init__(self):
+        self.shown, self.real = [], []
+
+    def is_right(self):
+        return sum(self.shown) <= ERROR_MAX * sum(self.real) and sum(self.real) <= ERROR_MAX * sum(self.shown)
+
+    def __str__(self):
+        return "; ".join(f"shown {shown:.3g}, real {real:.3g}" for shown, real in zip(self.shown, self.real))
+
+
 class Tally:
     def __init__(self):
-        self.results = {"recommendations": [], "figures": [], "verdicts": []}
+        self.results = {"recommendations": [], "figures": [], "columns": [], "verdicts": []}
+        self.open_figures = defaultdict(Figure)
+        self.errors_by_column = defaultdict(list)
+
+    def add_figure(self, what, shown, real):
+        self.open_figures[what].shown.append(shown)
+        self.open_figures[what].real.append(real)
+
+    def close_figures(self):
+        for what, figure in self.open_figures.items():
+            self.note("figures", figure.is_right(), f"{what}: {figure}")
+            if sum(figure.shown) and sum(figure.real):
+                self.errors_by_column[what.split(", ")[-1]].append(sum(figure.shown) / sum(figure.real))
+        self.open_figures.clear()
 
     def note(self, kind, is_right, text):
         self.results[kind].append((is_right, text))
@@ -244,12 +285,16 @@ class Tally:
 
     def finish(self):
         print()
+        for column, errors in self.errors_by_column.items():
+            bias = statistics.geometric_mean(errors)
+            self.note("columns", 1 / BIAS_MAX <= bias <= BIAS_MAX, f"{column}: shown {bias:.2f} times as high as real")
+
         shares = {}
         for kind, results in self.results.items():
             wrong = [text for is_right, text in results if not is_right]
             shares[kind] = 1 - len(wrong) / max(1, len(results))
             print(f"{kind}: {len(results) - len(wrong)} of {len(results)}", *wrong, sep="\n    ")
-        sys.exit(shares["recommendations"] < 1 or shares["figures"] < 1 or shares["verdicts"] < VERDICTS_MIN)
+        sys.exit(shares.pop("verdicts") < VERDICTS_MIN or min(shares.values()) < 1)
 
 
 def main():
@@ -271,7 +316,7 @@ def main():
             comparison = Comparison(args, name, folder, tally)
             comparison.record()
             for command in args.commands:
-                tally.note("verdicts", getattr(comparison, command)(), f"{name} has a verdict on {command}")
+                tally.note("verdicts", comparison.judge(command), f"{name} has a verdict on {command}")
     tally.finish()
 
 
