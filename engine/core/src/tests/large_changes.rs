@@ -106,3 +106,61 @@ fn replica_stores_and_passes_on_large_writes_unchanged() {
         }
     }
 }
+
+/// Sends a SET of 100 KB from `peer`, whose value arrives after its iteration has ended.
+fn set_page(rig: &mut Rig, peer: usize) {
+    let request = wire(&[b"SET", b"page", &vec![b'x'; 100_000]]);
+    for bytes in [&request[..100], &request[100..]] {
+        rig.send(peer, bytes);
+        rig.end_iteration();
+    }
+}
+
+#[test]
+fn values_are_copied_while_a_slow_replica_makes_the_backlog_grow() {
+    let (mut rig, writer) = rig_with(&[(b"repl-backlog-size", b"1mb")]);
+    let replica = attach_replica(&mut rig, 7001);
+    rig.peers[replica].unread_bytes = Some(0);
+    let is_last_page_copied = |rig: &mut Rig| {
+        rig.run(writer, &["DEL page"]);
+        let before = rig.engine.server.replication.backlog_memory();
+        set_page(rig, writer);
+        rig.engine.server.replication.backlog_memory() > before + 30_000
+    };
+
+    set_page(&mut rig, writer);
+    assert!(!is_last_page_copied(&mut rig));
+    for _ in 0..100 {
+        set_page(&mut rig, writer);
+    }
+    assert!(is_last_page_copied(&mut rig));
+}
+
+#[test]
+fn shared_value_is_data_until_it_is_replaced_and_then_a_part_of_the_backlog() {
+    for is_replica in [false, true] {
+        let (mut rig, mut writer) = rig_with(&[]);
+        if is_replica {
+            writer = follow_primary(&mut rig, writer);
+        }
+        let replica = attach_replica(&mut rig, 7001);
+        // The replica's output keeps the value until the end.
+        rig.peers[replica].unread_bytes = Some(0);
+        let pages_in_backlog = |rig: &Rig| rig.engine.server.replication.backlog_memory() / 100_000;
+
+        set_page(&mut rig, writer);
+        assert_eq!(pages_in_backlog(&rig), 0);
+        set_page(&mut rig, writer);
+        assert_eq!(pages_in_backlog(&rig), 1);
+
+        let edit = wire(&[b"SETRANGE", b"page", b"5", b"changed"]);
+        rig.send(writer, &edit);
+        rig.end_iteration();
+        assert_eq!(pages_in_backlog(&rig), 2);
+
+        rig.read_all(replica);
+        let set = wire(&[b"SET", b"page", &vec![b'x'; 100_000]]);
+        let stream = [set.as_slice(), &set, &edit].concat();
+        assert!(take_all(&mut rig, replica).ends_with(&stream));
+    }
+}
