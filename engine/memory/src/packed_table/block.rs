@@ -185,20 +185,12 @@ impl Block {
 
     /// Replaces the bytes `start..end` by a gap that is `to` bytes long, and returns the gap for the caller to fill.
     pub(super) fn splice(&mut self, start: usize, end: usize, to: usize) -> &mut [u8] {
-        let mut bytes = std::mem::take(&mut self.0).into_vec();
-        let old = bytes.len();
-        let from = end - start;
-        if to > from {
-            // A block is small, so a copy is several times quicker than the allocator's `realloc`.
-            let mut grown = Vec::with_capacity(old + to - from);
-            grown.extend_from_slice(&bytes[..end]);
-            grown.resize(start + to, 0);
-            grown.extend_from_slice(&bytes[end..]);
-            bytes = grown;
-        } else if to < from {
-            bytes.copy_within(end.., start + to);
-            bytes.truncate(old - (from - to));
-        }
+        // A block is small, so a copy is quicker than the allocator's `realloc`.
+        let mut bytes = Vec::with_capacity(self.0.len() - (end - start) + to);
+        bytes.extend_from_slice(&self.0[..start]);
+        bytes.resize(start + to, 0);
+        bytes.extend_from_slice(&self.0[end..]);
+
         self.0 = bytes.into_boxed_slice();
         &mut self.0[start..start + to]
     }

@@ -27,6 +27,8 @@ use std::ops::Range;
 /// How many buckets ahead an iteration prefetches.
 const AHEAD: usize = 4;
 const LINE: usize = 64;
+/// A longer block has long elements, such as the jobs of a queue.
+const SHORT_BLOCK_BYTES: usize = 8 * LINE;
 
 /// Says whether the table stores a set (members only) or a hash (fields with values).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +143,7 @@ impl PackedTable {
     /// block.
     #[inline]
     fn find(&self, block: &Block, hash: u64, field: &[u8]) -> Result<Element, usize> {
+        prefetch_long_block(block);
         let bytes = block.bytes();
         let tag = tag(hash);
         let mut fill = 0;
@@ -385,6 +388,7 @@ impl PackedTable {
     /// `random` returns uniform random numbers, of which this uses a few.
     pub fn sample(&self, random: &mut dyn FnMut() -> u64) -> Option<(&[u8], &[u8])> {
         self.table.sample(random, prefetch_block, |block, number| {
+            prefetch_long_block(block);
             let element = block.elements(self.shape).nth(number)?;
             Some(self.field_and_value(block, element))
         })
@@ -490,4 +494,12 @@ fn prefetch_block(block: &Block) {
     let at = block.bytes().as_ptr();
     prefetch::line(at);
     prefetch::line(at.wrapping_add(LINE));
+}
+
+/// Prefetches all of a block with long elements. A walk would otherwise wait for one cache miss after the other.
+#[inline]
+fn prefetch_long_block(block: &Block) {
+    if block.bytes().len() > SHORT_BLOCK_BYTES {
+        prefetch::prefetch_all(block.bytes());
+    }
 }
