@@ -70,6 +70,15 @@ struct AofEdit {
     replacement: Vec<u8>,
 }
 
+/// A large argument of the running command that belongs into its replacement, and is not copied there.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    /// Where it belongs in the replacement.
+    position: usize,
+    /// Its index among the arguments.
+    arg: usize,
+}
+
 /// The changes of an iteration.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeBatch<'a> {
@@ -105,6 +114,7 @@ pub struct Propagation {
     /// The encoded commands that are propagated instead of the running command.
     replacement: Vec<u8>,
     replacement_records: usize,
+    gap: Option<Gap>,
     /// If set, the running command is propagated to these targets (AOF, replicas) even if it changes nothing.
     forced: Option<ChangeTargets>,
     /// The keys whose records are not durable yet. `None` unless reads have to wait for such records.
@@ -391,6 +401,27 @@ impl Propagation {
         self.replacement_records += 1;
     }
 
+    /// Like [`Self::replace_with`], where `argv[at]` is the argument with the index `arg` of the running command. That saves a copy
+    /// if it is large.
+    pub fn replace_keeping(&mut self, argv: &[&[u8]], at: usize, arg: usize) {
+        if argv[at].len() < LARGE_ARG_BYTES || self.gap.is_some() {
+            return self.replace_with(argv);
+        }
+
+        write::header(&mut self.replacement, argv.len());
+        for (index, word) in argv.iter().enumerate() {
+            if index == at {
+                write::bulk_header(&mut self.replacement, word.len());
+                let position = self.replacement.len();
+                self.gap = Some(Gap { position, arg });
+                self.replacement.extend_from_slice(b"\r\n");
+            } else {
+                write::bulk(&mut self.replacement, word);
+            }
+        }
+        self.replacement_records += 1;
+    }
+
     /// Like [`Self::replace_with`], but servers that do not know the command skip it; see [`write::optional`].
     /// `argv` are the name, the key and the arguments.
     pub fn replace_with_optional(&mut self, argv: &[&[u8]]) {
@@ -469,7 +500,7 @@ impl Propagation {
         if self.replacement_records == 0 {
             args.wire_bytes()
         } else {
-            self.replacement.len()
+            self.replacement.len() + self.gap.map_or(0, |gap| args.get(gap.arg).len())
         }
     }
 
@@ -478,6 +509,7 @@ impl Propagation {
     pub fn begin_command(&mut self) {
         self.replacement.clear();
         self.replacement_records = 0;
+        self.gap = None;
         self.forced = None;
     }
 
@@ -546,7 +578,14 @@ impl Propagation {
                 }
             }
         }
-        flush(&mut self.bytes, &self.replacement);
+        let (before, after) = self
+            .replacement
+            .split_at(self.gap.map_or(0, |gap| gap.position));
+        if let Some(gap) = self.gap {
+            self.bytes.extend_from_slice(before);
+            flush(&mut self.bytes, args.get(gap.arg));
+        }
+        flush(&mut self.bytes, after);
 
         // The caller still ends the unit, which is now empty and begins after the command.
         self.last_record_end = self.start_offset;
@@ -571,6 +610,11 @@ impl Propagation {
             let start = self.bytes.len();
             if self.replacement_records == 0 {
                 write::request(&mut self.bytes, args);
+            } else if let Some(gap) = self.gap {
+                let (before, after) = self.replacement.split_at(gap.position);
+                for part in [before, args.get(gap.arg), after] {
+                    self.bytes.extend_from_slice(part);
+                }
             } else {
                 self.bytes.append(&mut self.replacement);
             }

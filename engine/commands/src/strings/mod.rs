@@ -270,15 +270,26 @@ fn store(
 
 /// Propagates a plain SET with the result: replicas must not check the conditions again.
 fn propagate_set(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], expire_time: ExpireTime) {
-    if !ctx.propagation.is_recording() {
-        return;
+    if ctx.propagation.is_recording() {
+        with_plain_set(key, value, expire_time, |argv| {
+            ctx.propagation.replace_with(argv)
+        });
     }
+}
+
+/// Like [`propagate_set`], for the first key of the running command, and its argument with the index `value`.
+fn propagate_set_of(ctx: &mut Ctx<'_>, args: &Args<'_>, value: usize, expire_time: ExpireTime) {
+    if ctx.propagation.is_recording() {
+        with_plain_set(args.get(1), args.get(value), expire_time, |argv| {
+            ctx.propagation.replace_keeping(argv, 2, value);
+        });
+    }
+}
+
+fn with_plain_set(key: &[u8], value: &[u8], expire_time: ExpireTime, take: impl FnOnce(&[&[u8]])) {
     match expire_time {
-        ExpireTime::Clear => ctx.propagate_as(&[b"SET", key, value]),
-        ExpireTime::Keep => ctx.propagate_as(&[b"SET", key, value, b"KEEPTTL"]),
-        ExpireTime::At(at) => {
-            let at = Digits::of_u64(at);
-            ctx.propagate_as(&[b"SET", key, value, b"PXAT", at.as_bytes()]);
-        }
+        ExpireTime::Clear => take(&[b"SET", key, value]),
+        ExpireTime::Keep => take(&[b"SET", key, value, b"KEEPTTL"]),
+        ExpireTime::At(at) => take(&[b"SET", key, value, b"PXAT", Digits::of_u64(at).as_bytes()]),
     }
 }

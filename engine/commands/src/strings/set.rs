@@ -1,7 +1,7 @@
 //! SET and its variants, and GETSET.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{expire_at_once, propagate_set, reply_missing, reply_read, reply_text, row, store};
+use super::{expire_at_once, propagate_set_of, reply_missing, reply_read, reply_text, row, store};
 use dovetail_command::expire::{Unit, add_jitter, expire_time};
 use dovetail_command::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
 use dovetail_command::string_edits::text_of;
@@ -115,7 +115,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             },
             "SET has written although its condition did not hold"
         );
-        propagate_set(ctx, args.get(1), args.get(2), expire_time);
+        propagate_set_of(ctx, args, 2, expire_time);
     }
 
     match (options.returns_old, may_write) {
@@ -152,7 +152,7 @@ fn set_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     let expire_time = add_jitter(ctx, expire_time, unit);
     let key = ctx.key(args.get(1));
     store(ctx, &key, args, 3, ExpireTime::At(expire_time));
-    propagate_set(ctx, args.get(1), args.get(3), ExpireTime::At(expire_time));
+    propagate_set_of(ctx, args, 3, ExpireTime::At(expire_time));
     ctx.reply.ok();
     Ok(())
 }
@@ -161,6 +161,6 @@ fn getset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     reply_read(ctx, args, &key)?;
     store(ctx, &key, args, 2, ExpireTime::Clear);
-    propagate_set(ctx, args.get(1), args.get(2), ExpireTime::Clear);
+    propagate_set_of(ctx, args, 2, ExpireTime::Clear);
     Ok(())
 }

@@ -51,6 +51,11 @@ fn writes(len: usize) -> (Vec<u8>, Vec<u8>) {
         &[b"SET", b"a", value, b"EXAT", b"2000000000"],
         &[b"SET", b"a", value, b"PXAT", b"2000000000000"],
     );
+    add(&[b"MULTI"], &[b"MULTI"]);
+    for key in [b"a", b"b"] {
+        add(&[b"GETSET", key, value], &[b"SET", key, value]);
+    }
+    add(&[b"EXEC"], &[b"EXEC"]);
     (requests, stream)
 }
 
