@@ -69,6 +69,8 @@ struct Lane {
     counts: ReplyCounts,
     /// When the input that is read next has reached the socket, if the kernel has told.
     arrived: Option<Instant>,
+    /// When the last send has returned.
+    handed_over: Option<Instant>,
     /// When the last send has left, if the kernel has told.
     departed: Option<Instant>,
 }
@@ -77,7 +79,8 @@ impl Lane {
     /// Lets the latencies of the steps in the last send begin when it has left.
     fn note(&mut self, timestamps: Timestamps) {
         self.arrived = timestamps.arrival;
-        let Some(departure) = timestamps.departure else {
+        // A timestamp is for the last byte. If that has left later, the server may have kept it waiting.
+        let Some(departure) = timestamps.departure.min(self.handed_over) else {
             return;
         };
 
@@ -247,6 +250,7 @@ impl Replay {
             written.dedup();
             for index in written.drain(..) {
                 self.connections.send_output(index);
+                self.lanes[index].handed_over = Some(Instant::now());
             }
             if is_open_loop {
                 sleep = Duration::ZERO;
@@ -450,5 +454,28 @@ impl Replay {
         let is_close = (least..=most).contains(&keys);
         Ok((!is_close)
             .then(|| format!("it ends with {keys} keys, and the original with {original}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latency_begins_at_the_departure_unless_the_server_has_delayed_that() {
+        let written = Instant::now();
+        let after = |micros| written + Duration::from_micros(micros);
+        for (departure, start) in [(5, 5), (300_000, 9)] {
+            let mut lane = Lane {
+                sent: [(0, written)].into(),
+                handed_over: Some(after(9)),
+                ..Lane::default()
+            };
+            lane.note(Timestamps {
+                departure: Some(after(departure)),
+                arrival: None,
+            });
+            assert_eq!(lane.sent[0].1, after(start));
+        }
     }
 }
