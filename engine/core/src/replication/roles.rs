@@ -226,7 +226,8 @@ fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Rel
         replication.return_to_previous_id();
     }
     replication.note_replicated_changes(ctx.keyspace);
-    replication.has_stopped_waiting |= replication.waits_for_acks();
+    replication.has_stopped_waiting |=
+        replication.waits_for_acks() && replication.released() < ctx.propagation.last_record_end();
 
     match &mut replication.role.0 {
         Role::Replica(previous) => upstream.inherit(previous, relation, now),

@@ -122,8 +122,8 @@ fn a_new_replica_gets_its_delayed_replies_before_the_changes() {
     assert_eq!(rig.run(replica, &["REPLCONF capa psync2", &asked]), "");
     rig.advance_ms(2_000);
     let received = rig.received(replica);
-    let expected = "$1\r\n1\r\n+OK\r\n+CONTINUE ";
-    assert!(received.starts_with(expected), "{received}");
+    let expected = format!("{UNCONFIRMED}+OK\r\n+CONTINUE ");
+    assert!(received.starts_with(&expected), "{received}");
 }
 
 #[test]
