@@ -209,6 +209,7 @@ impl Replicator {
         self.sender.has_more_to_send |= has_more_keys;
         if !server.replication.backlog.is_empty() {
             describe_before_trimming(server);
+            measure_dataset_in_burst(server);
             server.replication.trim(&server.config);
             primary::memory_limit::limit_replica_memory(server, growth);
         }
@@ -252,5 +253,18 @@ impl Replicator {
         } else {
             due
         }
+    }
+}
+
+/// Lets an `auto` backlog grow with the dataset during a bulk load, without waiting for the next sample.
+fn measure_dataset_in_burst(server: &mut ServerState) {
+    let replication = &server.replication;
+    if replication
+        .backlog_sizer
+        .needs_dataset(replication.backlog.end())
+    {
+        let used = server.used_memory();
+        let dataset = server.replication.dataset_bytes(used);
+        server.replication.backlog_sizer.note_dataset(dataset);
     }
 }

@@ -151,7 +151,7 @@ pub(crate) struct Replication {
     policy_waits: bool,
     /// Whether it gets those of the link, instead of those of the replicas.
     policy_counts_link: bool,
-    /// This server was a primary that waited for acknowledgements, and has become a replica in this iteration.
+    /// This server was a primary whose changes lacked acknowledgements, and has become a replica in this iteration.
     pub(super) has_stopped_waiting: bool,
     copies: u32,
     pub(super) restriction: ReplicationRestriction,
@@ -750,8 +750,13 @@ impl Replication {
 
     /// Measures the write rate, for `repl-backlog-size auto`. Call it about once a second.
     pub(super) fn sample_stream(&mut self, now: Micros, used_memory: u64) {
-        let dataset = used_memory.saturating_sub(self.backlog_memory() as u64);
+        let dataset = self.dataset_bytes(used_memory);
         self.backlog_sizer.sample(now, self.backlog.end(), dataset);
+    }
+
+    /// The part of `used_memory` that limits the size of the backlog.
+    pub(super) fn dataset_bytes(&self, used_memory: u64) -> u64 {
+        used_memory.saturating_sub(self.backlog_memory() as u64)
     }
 
     /// The size of the backlog in bytes: `repl-backlog-size`, or the computed size if that is `auto`.

@@ -37,7 +37,7 @@ pub(crate) struct BacklogSizer {
     peak_rate: u64,
     /// Duration of the last full resync.
     last_sync: Micros,
-    /// Size of the dataset in bytes at the last sample.
+    /// Size of the dataset in bytes when it was last measured.
     dataset_bytes: u64,
 }
 
@@ -49,13 +49,27 @@ impl BacklogSizer {
             self.last_sample.1 <= now,
             "time has gone back: the rate would be far too high"
         );
-        self.dataset_bytes = dataset_bytes;
+        self.note_dataset(dataset_bytes);
         let (before, then) = std::mem::replace(&mut self.last_sample, (end, now));
         let elapsed = now.minus(then).0.max(1);
         // A stream that became shorter has been replaced by another: count no bytes.
         let bytes = u128::from(end.saturating_sub(before));
         let peak_rate = u64::try_from(bytes * 1_000_000 / u128::from(elapsed)).unwrap_or(u64::MAX);
         self.peak_rate = peak_rate.max(self.peak_rate - self.peak_rate.div_ceil(RATE_DECAY));
+    }
+
+    /// Whether a stream of length `end` has grown by more than the backlog may keep of it, unless the dataset has grown too.
+    pub(in crate::replication) fn needs_dataset(&self, end: u64) -> bool {
+        self.newest_bytes(end) > self.cap()
+    }
+
+    /// Records the size of the dataset in bytes.
+    pub(in crate::replication) const fn note_dataset(&mut self, bytes: u64) {
+        self.dataset_bytes = bytes;
+    }
+
+    fn cap(&self) -> u64 {
+        self.dataset_bytes.max(DATASET_BYTES_MIN)
     }
 
     /// Records the duration of a full resync.
@@ -67,9 +81,8 @@ impl BacklogSizer {
     pub(in crate::replication) fn backlog_bytes(&self, end: u64, memory: u64) -> u64 {
         let time = Micros(self.last_sync.0.saturating_mul(2)).max(DISCONNECTED_MIN);
         let wanted = self.peak_rate.saturating_mul(time.as_secs());
-        let wanted = wanted.min(self.dataset_bytes.max(DATASET_BYTES_MIN));
-        // The bytes written since the last sample may be a burst that the rate and the dataset do not show yet.
-        let wanted = wanted.max(self.newest_bytes(end));
+        // The bytes written since the last sample may be a burst that the rate does not show yet.
+        let wanted = wanted.max(self.newest_bytes(end)).min(self.cap());
         wanted.min(memory / MEMORY_SHARE).max(BYTES_MIN)
     }
 
@@ -122,6 +135,16 @@ mod tests {
         assert_eq!(sizer.backlog_bytes(2 * GIB, 10 * GIB), 80 << 20);
         sizer.sample(Micros::from_secs(4), 3 * GIB, 1000);
         assert_eq!(sizer.backlog_bytes(3 * GIB, 10 * GIB), DATASET_BYTES_MIN);
+    }
+
+    #[test]
+    fn burst_is_kept_only_as_far_as_the_dataset_grows() {
+        let mut sizer = BacklogSizer::default();
+        assert!(!sizer.needs_dataset(DATASET_BYTES_MIN) && sizer.needs_dataset(90 << 20));
+        assert_eq!(sizer.backlog_bytes(90 << 20, 10 * GIB), DATASET_BYTES_MIN);
+
+        sizer.note_dataset(95 << 20);
+        assert_eq!(sizer.backlog_bytes(90 << 20, 10 * GIB), 90 << 20);
     }
 
     #[test]
