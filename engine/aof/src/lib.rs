@@ -6,7 +6,6 @@
 //! | [`manifest`] | reads and writes the manifest, the list of the files |
 //! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
-//! | [`shared_arg`] | lets the dataset and the replication backlog share a large argument |
 //! | [`unit`](mod@unit) | separates the optional commands of a transaction from its data |
 //! | [`checksum`] | writes and verifies checksum lines after batches of commands |
 //! | [`footer`] | finds the end of the data in a file with preallocated space |
@@ -24,7 +23,6 @@ pub mod history;
 pub mod manifest;
 pub mod names;
 pub mod record;
-pub mod shared_arg;
 #[cfg(test)]
 mod tests;
 pub mod unit;
@@ -32,5 +30,4 @@ pub mod write;
 
 pub use checksum::{ChecksumWriter, FileChecksum};
 pub use manifest::{Manifest, ManifestEntry, ManifestError};
-pub use record::{AofError, AofItem, FormatError, Reader, Released, Tail};
-pub use shared_arg::{SharedArgs, StreamArg};
+pub use record::{AofError, AofItem, FormatError, Reader, Tail};

@@ -10,8 +10,6 @@
 mod last_file;
 mod replication;
 
-pub use replication::Released;
-
 use super::checksum::{
     CHECKSUM_BYTES_MIN, CHECKSUM_PREFIX, ChecksumError, ChecksumVerifier, ChecksumWriter,
     SECTOR_BYTES,

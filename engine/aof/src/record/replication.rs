@@ -1,7 +1,7 @@
 //! Reads a replication stream, whose bytes are retained until the replica has executed them and passes them on.
 //!
-//! Shape: a large argument that is *separate* is copied from the connection into an allocation of its own, which the dataset and
-//! the backlog can keep. The reader's buffer has only its length line and its line end. So a *position* counts the bytes of the buffer, from
+//! Shape: a large argument that is *separate* is copied from the connection into an allocation of its own, which the dataset can
+//! keep. The reader's buffer has only its length line and its line end. So a *position* counts the bytes of the buffer, from
 //! `base` on, and an *offset* also counts the separate arguments before it.
 //!
 //! Commands are parsed only when they run, which is long after they have arrived. So a scan of their length lines finds the large
@@ -9,7 +9,6 @@
 //! argument that it misses goes through the buffer, and gives the same result.
 
 use super::{FormatError, HUGE_ARG_BYTES, Reader, Stop};
-use crate::{SharedArgs, StreamArg};
 use bytes::Bytes;
 use dovetail_resp::{LARGE_ARG_BYTES, Span, split_header};
 use std::collections::VecDeque;
@@ -19,22 +18,13 @@ const SCANNED_BYTES: u64 = 4096;
 /// The scan gets this many bytes at a time. So no more of a separate argument is copied twice.
 const STEP_BYTES: usize = 512;
 
-/// A part of the stream that [`Reader::release`] gives up.
-#[derive(Debug)]
-pub enum Released<'a> {
-    /// Bytes of the reader's buffer.
-    Bytes(&'a [u8]),
-    /// A large argument, without its line end.
-    Arg(StreamArg),
-}
-
 /// The separate arguments of a reader.
 #[derive(Debug, Default)]
 pub(super) struct Separate {
     /// The complete ones that are not released yet, each with its offset.
-    args: VecDeque<(u64, StreamArg)>,
-    /// The last of `args`, which the parser has not passed yet, as their commands get them.
-    unparsed: VecDeque<(u64, Bytes)>,
+    args: VecDeque<(u64, Bytes)>,
+    /// How many of `args` the parser has passed.
+    parsed: usize,
     /// The incomplete one, and its full length. It follows the last byte of the buffer.
     arriving: Option<(Vec<u8>, usize)>,
     /// The length of all that were ever completed.
@@ -77,12 +67,12 @@ impl Reader {
     }
 
     /// Like [`Self::push`], for a reader from [`Self::for_replica`]. Most large arguments are copied only once.
-    pub fn receive(&mut self, mut bytes: &[u8], shared: &SharedArgs) {
+    pub fn receive(&mut self, mut bytes: &[u8]) {
         debug_assert!(self.retained_from.is_some(), "nothing would be released");
         while !bytes.is_empty() {
             let end = self.base + self.filled as u64;
             let taken = if self.separate.arriving.is_some() {
-                self.continue_separate_arg(bytes, shared)
+                self.continue_separate_arg(bytes)
             } else if end < self.separate.scan_end {
                 let skipped = self.index_of(self.separate.next_line.max(end)) - self.filled;
                 let len = bytes.len().min(skipped.saturating_add(STEP_BYTES));
@@ -125,7 +115,7 @@ impl Reader {
     }
 
     /// Adds the first of `bytes` to the incomplete separate argument, and returns their number.
-    fn continue_separate_arg(&mut self, bytes: &[u8], shared: &SharedArgs) -> usize {
+    fn continue_separate_arg(&mut self, bytes: &[u8]) -> usize {
         let separate = &mut self.separate;
         let Some((mut arg, len)) = separate.arriving.take() else {
             return 0;
@@ -142,9 +132,7 @@ impl Reader {
             separate.arriving = Some((arg, len));
         } else {
             let offset = self.base + self.filled as u64 + separate.complete_bytes;
-            let (for_command, for_stream) = shared.share(arg);
-            separate.unparsed.push_back((offset, for_command));
-            separate.args.push_back((offset, for_stream));
+            separate.args.push_back((offset, arg.into()));
             separate.complete_bytes += len as u64;
         }
         taken
@@ -154,7 +142,7 @@ impl Reader {
     pub(super) fn separate_arg(&mut self, len: usize) -> Result<Option<usize>, Stop> {
         let position = self.base + self.at as u64;
         let offset = position + self.separate.parsed_bytes;
-        let next = self.separate.unparsed.front();
+        let next = self.separate.args.get(self.separate.parsed);
         let Some((_, arg)) = next.filter(|(start, _)| *start == offset) else {
             if self.separate.arriving.is_none() {
                 let end = position.saturating_add(len as u64);
@@ -168,7 +156,7 @@ impl Reader {
 
         self.spans.push(Span::large(self.large.len()));
         self.large.push(arg.clone());
-        self.separate.unparsed.pop_front();
+        self.separate.parsed += 1;
         self.separate.parsed_bytes += len as u64;
         self.expect(self.at, b'\r', FormatError::ArgEnd)?;
         self.expect(self.at + 1, b'\n', FormatError::ArgEnd)?;
@@ -187,14 +175,15 @@ impl Reader {
     ///
     /// # Panics
     /// When `until` was released before, or is not parsed yet.
-    pub fn release(&mut self, until: u64, mut take: impl FnMut(Released<'_>)) {
+    pub fn release(&mut self, until: u64, mut take: impl FnMut(&[u8])) {
         assert!(until <= self.offset(), "offset {until} is not parsed yet");
         while let Some((start, arg)) = self.separate.args.pop_front_if(|(at, _)| *at < until) {
-            take(Released::Bytes(self.release_buffered(start)));
-            self.separate.released_bytes += arg.bytes().len() as u64;
-            take(Released::Arg(arg));
+            take(self.release_buffered(start));
+            take(&arg);
+            self.separate.parsed -= 1;
+            self.separate.released_bytes += arg.len() as u64;
         }
-        take(Released::Bytes(self.release_buffered(until)));
+        take(self.release_buffered(until));
     }
 
     /// Releases and returns the bytes before offset `until`, among which is no separate argument.
@@ -214,8 +203,8 @@ impl Reader {
         let mut passed_bytes = self.separate.earlier_bytes;
         args.range(first..).map(move |(start, arg)| {
             let index = self.index_of(start - passed_bytes) - self.start;
-            passed_bytes += arg.bytes().len() as u64;
-            (index, arg.bytes())
+            passed_bytes += arg.len() as u64;
+            (index, arg)
         })
     }
 

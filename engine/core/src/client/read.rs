@@ -185,12 +185,7 @@ impl Requests {
         arg.truncate(len);
         // The spare capacity would cost a value of 16 KiB or 1 MiB a whole size class of the allocator.
         arg.shrink_to_fit();
-        let arg = if server.replication.streams() && !server.persistence.keeps_aof() {
-            server.replication.share_arg(arg)
-        } else {
-            Bytes::from(arg)
-        };
-        partial.parser.supply(arg);
+        partial.parser.supply(Bytes::from(arg));
         self.run_partial(server, id, partial);
     }
 

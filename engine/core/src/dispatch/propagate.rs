@@ -56,7 +56,7 @@ pub(crate) fn end_record(
         count_replicated_bytes(ctx, command, args);
     }
     if is_needed && is_only_for_replicas(ctx) && ctx.propagation.is_large_and_alone(args) {
-        // Only the AOF needs the changes of an iteration in one piece. The backlog can take a large value from the request.
+        // Only the AOF needs the changes of an iteration in one piece. The backlog can copy a large value from the request.
         let replication = &mut *ctx.server.replication;
         ctx.propagation
             .flush_command(db, args, &mut |part| replication.send_changes(part));

@@ -128,7 +128,7 @@ impl Usage {
             ctx.server.scripts.vm_memory() + ctx.server.scripts.cache_memory() + functions;
 
         // Changes beyond the backlog's size are kept only because replicas still need them.
-        let changes = ctx.server.replication.backlog_memory() as u64;
+        let changes = ctx.server.replication.backlog().memory() as u64;
         let spare = ctx.server.replication.backlog().spare_memory() as u64;
         let backlog = changes.min(ctx.server.replication.backlog_bytes(ctx.config) + spare);
         let transient = ctx.transient_memory();

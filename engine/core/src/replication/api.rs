@@ -165,7 +165,6 @@ impl Replication {
 
     /// Frees the room that large changes have needed in the buffers of the stream, but keeps `needed` bytes in each.
     pub(crate) fn trim_buffers(&mut self, needed: usize) {
-        self.received_arg = None;
         if let Some(leading) = self.role.leading_mut() {
             leading.replica_only.shrink_to(needed);
         }
@@ -180,7 +179,7 @@ impl Replication {
         let received = keyspace.tier().and_then(|_| self.received());
         let leading = self.role.leading();
         let replica_only = leading.map_or(0, |it| it.replica_only.capacity());
-        let unsent = replica_only + self.backlog_memory();
+        let unsent = replica_only + self.backlog().memory();
         (unsent + received.map_or(0, Stream::memory)) as u64
     }
 

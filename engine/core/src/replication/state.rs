@@ -25,8 +25,6 @@ use super::stream::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::stream::history::{Ancestors, History, ReplicationId};
 use dovetail_seam::parameters::ParameterValues;
 
-use bytes::Bytes;
-use dovetail_aof::{SharedArgs, StreamArg};
 use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_command::propagation::ChangeBatch;
 use dovetail_config::{Config, ConfigError, Unsupported};
@@ -97,10 +95,6 @@ pub(crate) struct Replication {
     pub(super) tail_dropped_at: u64,
     /// The last part of the stream.
     pub(super) backlog: Backlog,
-    /// Counts the large arguments that the backlog has, and the dataset no longer has.
-    pub(super) shared_args: SharedArgs,
-    /// The last large argument of a client, until its command is propagated.
-    pub(super) received_arg: Option<StreamArg>,
     /// Whether changes are written to the backlog. This begins when a replica connects, or replies must
     /// wait for replicas.
     pub(super) is_streaming: bool,
@@ -174,8 +168,6 @@ impl Replication {
             ancestors: Ancestors::default(),
             tail_dropped_at: 0,
             backlog: Backlog::new(0),
-            shared_args: SharedArgs::default(),
-            received_arg: None,
             is_streaming: false,
             replicas: Replicas::default(),
             db: DbIndex(0),
@@ -400,32 +392,10 @@ impl Replication {
         self.streams() || self.slot_changes.is_some()
     }
 
-    /// Counts shared arguments with `block_bytes`, which comes from the allocator. Call it before any is shared.
-    pub(crate) fn set_block_sizes(&mut self, block_bytes: fn(usize) -> usize) {
-        self.shared_args = SharedArgs::new(block_bytes);
-    }
-
-    /// Prepares a large argument of a client, so that the backlog can share it if its command is flushed on its own.
-    pub(crate) fn share_arg(&mut self, arg: Vec<u8>) -> Bytes {
-        let (for_command, for_stream) = self.shared_args.share(arg);
-        self.received_arg = Some(for_stream).filter(|arg| matches!(arg, StreamArg::Shared(_)));
-        for_command
-    }
-
-    /// The bytes of memory in the backlog, without the values that the dataset still has.
-    #[inline]
-    pub(crate) fn backlog_memory(&self) -> usize {
-        self.backlog.memory() + self.shared_args.memory()
-    }
-
     /// Passes the changes to the backlog, which serves the replicas and the link, and to running slot migrations.
     pub(crate) fn send_changes(&mut self, changes: ChangeBatch<'_>) {
         if self.streams() {
-            let is_same = |arg: &mut StreamArg| std::ptr::eq(&arg.bytes()[..], changes.bytes);
-            match self.received_arg.take_if(is_same) {
-                Some(arg) => self.backlog.append_arg(arg),
-                None => self.backlog.append(changes.bytes),
-            }
+            self.backlog.append(changes.bytes);
             self.last_change = Some(self.backlog.end());
             self.db = changes.db;
             debug_assert_eq!(
@@ -756,7 +726,7 @@ impl Replication {
 
     /// The part of `used_memory` that limits the size of the backlog.
     pub(super) fn dataset_bytes(&self, used_memory: u64) -> u64 {
-        used_memory.saturating_sub(self.backlog_memory() as u64)
+        used_memory.saturating_sub(self.backlog.memory() as u64)
     }
 
     /// The size of the backlog in bytes: `repl-backlog-size`, or the computed size if that is `auto`.
@@ -789,9 +759,6 @@ impl Replication {
             .saturating_sub(self.backlog_bytes(config));
         let needed = self.replicas.oldest_needed_offset().unwrap_or(u64::MAX);
         self.backlog.forget(kept.min(needed));
-
-        // The allocator rounds an argument up by as much as a quarter. A backlog that grows for a slow replica cannot afford that.
-        self.shared_args.set_paused(needed < kept);
     }
 
     /// Asserts what must be true between two iterations. The offsets of a replica are checked only if `is_open` says that

@@ -158,7 +158,6 @@ impl ServerState {
         let id = ReplicationId::draw(&mut rng);
         let mut replication = Replication::new(id, options.ack_policies, &config);
         replication.set_link(options.replication_link);
-        replication.set_block_sizes(host.block_sizes());
 
         Ok(Self {
             now: keyspace.now(),

@@ -50,7 +50,7 @@ impl Replica {
     }
 
     fn receive(&mut self, bytes: &[u8]) {
-        self.reader.receive(bytes, &SharedArgs::default());
+        self.reader.receive(bytes);
         self.received += bytes.len();
         let retained = self.received - self.released.len();
         assert_eq!(self.reader.retained_bytes(), retained);
@@ -69,10 +69,8 @@ impl Replica {
 
     fn release(&mut self, until: u64) {
         let released = &mut self.released;
-        self.reader.release(until, |part| match part {
-            Released::Bytes(bytes) => released.extend_from_slice(bytes),
-            Released::Arg(arg) => released.extend_from_slice(arg.bytes()),
-        });
+        self.reader
+            .release(until, |bytes| released.extend_from_slice(bytes));
         assert_eq!(FIRST_OFFSET + released.len() as u64, until);
         self.reader.trim(0);
     }

@@ -23,7 +23,7 @@ const COPIES_OF_WRITES: u64 = 2;
 #[inline]
 pub(in crate::replication) fn limit_replica_memory(server: &mut ServerState, growth: u64) {
     let guaranteed = server.replication.available_memory / GUARANTEED_SHARE;
-    if guaranteed > 0 && server.replication.backlog_memory() as u64 > guaranteed {
+    if guaranteed > 0 && server.replication.backlog.memory() as u64 > guaranteed {
         check_slowest_replica(server, guaranteed, growth);
     }
 }

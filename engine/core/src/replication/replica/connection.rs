@@ -275,7 +275,6 @@ impl Follower {
             None
         };
 
-        let shared_args = server.replication.shared_args.clone();
         while !bytes.is_empty() {
             let Some(primary) = server.replication.primary_mut() else {
                 return Ok(());
@@ -294,7 +293,7 @@ impl Follower {
                 }
                 PrimaryConn::Receiving(..) => self.on_snapshot_bytes(server, loader, &mut bytes)?,
                 PrimaryConn::Online(_, stream) => {
-                    stream.take(std::mem::take(&mut bytes), &shared_args);
+                    stream.take(std::mem::take(&mut bytes));
                     primary.awaits_first_change = false;
                     // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
                     // are buffered, so that the primary buffers the rest.

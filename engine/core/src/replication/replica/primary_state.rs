@@ -559,7 +559,7 @@ impl Upstream {
     /// A stream that begins at `offset` with the changes that have arrived while the snapshot was being loaded.
     fn take_early_changes(&mut self, offset: u64) -> Box<Stream> {
         let mut stream = Stream::new(offset);
-        stream.take_early(&std::mem::take(&mut self.unapplied));
+        stream.take(&std::mem::take(&mut self.unapplied));
         Box::new(stream)
     }
 

@@ -2,7 +2,7 @@
 //! appended to the backlog.
 
 use crate::replication::stream::backlog::Backlog;
-use dovetail_aof::{Reader, Released, SharedArgs};
+use dovetail_aof::Reader;
 use dovetail_resp::OwnedArgs;
 
 /// The incoming replication stream.
@@ -64,15 +64,9 @@ impl Stream {
     }
 
     /// Adds received bytes.
-    pub(crate) fn take(&mut self, bytes: &[u8], shared: &SharedArgs) {
+    pub(crate) fn take(&mut self, bytes: &[u8]) {
         self.has_news |= !bytes.is_empty();
-        self.reader.receive(bytes, shared);
-    }
-
-    /// Adds the first bytes, which have arrived while the snapshot was being loaded.
-    pub(in crate::replication) fn take_early(&mut self, bytes: &[u8]) {
-        self.has_news |= !bytes.is_empty();
-        self.reader.push(bytes);
+        self.reader.receive(bytes);
     }
 
     /// Number of received bytes that are not in the backlog yet.
@@ -97,10 +91,7 @@ impl Stream {
     /// bytes begin.
     pub(crate) fn pass_on(&mut self, until: u64, backlog: &mut Backlog) {
         self.has_news = false;
-        self.reader.release(until, |part| match part {
-            Released::Bytes(bytes) => backlog.append(bytes),
-            Released::Arg(arg) => backlog.append_arg(arg),
-        });
+        self.reader.release(until, |bytes| backlog.append(bytes));
     }
 
     /// The primary's command that waits for a long computation, such as a large BITOP: its offset and its arguments.
@@ -131,7 +122,7 @@ mod tests {
         let mut backlog = Backlog::new(0);
         let mut stream = Stream::new(0);
         for chunk in wire.chunks(70_000) {
-            stream.take(chunk, &SharedArgs::default());
+            stream.take(chunk);
             while stream.reader.next_item().unwrap().is_some() {}
             stream.pass_on(stream.reader.cut_at(), &mut backlog);
             stream.trim(0);
@@ -149,7 +140,7 @@ mod tests {
         let mut stream = Stream::new(100);
         let mut ends = Vec::new();
         for byte in wire {
-            stream.take(&[*byte], &SharedArgs::default());
+            stream.take(&[*byte]);
             while stream.reader.next_item().unwrap().is_some() {}
             stream.pass_on(stream.reader.cut_at(), &mut backlog);
             ends.push(backlog.end() - 100);

@@ -1,22 +1,20 @@
 //! The replication backlog: the last part of the replication stream, shared by all replicas. Its end is the
 //! replication offset (`master_repl_offset`).
 //!
-//! Shape: a queue of closed blocks, followed by one open block. A closed block is either a large argument that the dataset may
-//! have too, or a part of an allocation of [`BLOCK_BYTES`]. The same bytes serve online replicas and replicas that reconnect for
-//! a partial resync.
-//! Cost: appending copies once, or not at all for a shared argument. Closed blocks are sent to replicas without a copy.
+//! Shape: a queue of full blocks of [`BLOCK_BYTES`], followed by one open block. The same bytes serve
+//! online replicas and replicas that reconnect for a partial resync.
+//! Cost: appending copies once. Full blocks are sent to replicas without a copy.
 //! Units: offsets are bytes since the start of the stream.
 
 use super::history::{Ancestors, ReplicationId};
-use bytes::{Bytes, BytesMut};
-use dovetail_aof::StreamArg;
+use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Size of the allocations that bytes are copied to.
+/// Size of a block.
 const BLOCK_BYTES: usize = 64 << 10;
-/// A part of a closed block that is shorter than this is copied into a replica's output; a longer one is shared.
+/// A part of a full block that is shorter than this is copied into a replica's output; a longer one is shared.
 const SPLICED_BYTES_MIN: usize = 16 << 10;
 const _: () = assert!(
     SPLICED_BYTES_MIN < BLOCK_BYTES,
@@ -28,26 +26,14 @@ const SPARE_BLOCKS_MAX: usize = 32;
 /// A small backlog keeps only one spare block for so many full ones.
 const BLOCKS_PER_SPARE: usize = 16;
 
-/// A closed block.
-#[derive(Debug)]
-struct Block {
-    /// The offset after its last byte.
-    end: u64,
-    bytes: Bytes,
-    /// Whether it is a shared argument, which `SharedArgs` counts.
-    is_shared: bool,
-}
-
 /// The most recent bytes of the replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    closed: VecDeque<Block>,
-    /// The bytes after `closed`. Its capacity is the rest of its allocation.
-    open: BytesMut,
-    /// The length of the closed blocks that are not shared.
-    copied_bytes: usize,
-    /// Empty allocations. If they were freed, large values would split their pages, and new ones would cause page faults.
-    spare: Vec<BytesMut>,
+    /// Full blocks. `open` follows them.
+    full: VecDeque<Bytes>,
+    open: Vec<u8>,
+    /// Empty blocks. If the allocator got them, large values would split their pages, and new blocks would cause page faults.
+    spare: Vec<Vec<u8>>,
     /// Offset of the first byte in the backlog.
     begin: u64,
     /// The offset at which the last erasure has begun its rewrite. Earlier bytes may have deleted values.
@@ -75,12 +61,7 @@ impl Backlog {
     /// Offset after the last byte: the length of the stream.
     #[must_use]
     pub(crate) fn end(&self) -> u64 {
-        self.closed_end() + self.open.len() as u64
-    }
-
-    /// Offset of the first byte of the open block.
-    fn closed_end(&self) -> u64 {
-        self.closed.back().map_or(self.begin, |block| block.end)
+        self.begin + self.len()
     }
 
     /// Notes that an erasure removes the stream so far from the disk.
@@ -96,7 +77,7 @@ impl Backlog {
     /// Number of bytes in the backlog.
     #[must_use]
     pub(crate) fn len(&self) -> u64 {
-        self.end() - self.begin
+        (self.full.len() * BLOCK_BYTES + self.open.len()) as u64
     }
 
     /// Whether the backlog is empty.
@@ -105,11 +86,10 @@ impl Backlog {
         self.len() == 0
     }
 
-    /// Allocated memory in bytes, without the shared arguments.
+    /// Allocated memory in bytes.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
-        let slots = self.closed.capacity() * size_of::<Block>();
-        self.copied_bytes + self.open.capacity() + self.spare_memory() + slots
+        (self.full.len() + self.spare.len()) * BLOCK_BYTES + self.open.capacity()
     }
 
     /// The part of [`Self::memory`] that is kept for the next blocks.
@@ -120,49 +100,32 @@ impl Backlog {
 
     /// Appends `bytes` to the stream.
     pub(crate) fn append(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() {
-            if self.open.capacity() == 0 {
-                let spare = self.spare.pop();
-                self.open = spare.unwrap_or_else(|| BytesMut::with_capacity(BLOCK_BYTES));
-            }
-
-            let room = self.open.capacity() - self.open.len();
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
+        let end = self.end() + bytes.len() as u64;
+        while self.open.len() + bytes.len() >= BLOCK_BYTES {
+            let (now, later) = bytes.split_at(BLOCK_BYTES - self.open.len());
+            self.open_block();
             self.open.extend_from_slice(now);
-            if now.len() == room {
-                let full = std::mem::take(&mut self.open);
-                self.push(full.freeze(), false);
-            }
+            self.full.push_back(std::mem::take(&mut self.open).into());
             bytes = later;
         }
+        if !bytes.is_empty() {
+            self.open_block();
+            self.open.extend_from_slice(bytes);
+        }
+        debug_assert_eq!(
+            self.end(),
+            end,
+            "the offset differs from the number of bytes"
+        );
     }
 
-    /// Appends a large argument, if possible without a copy.
-    pub(crate) fn append_arg(&mut self, arg: StreamArg) {
-        match arg {
-            StreamArg::Lent(bytes) => self.append(&bytes),
-            StreamArg::Shared(bytes) => {
-                let before = self.open.split();
-                self.push(before.freeze(), false);
-                self.push(bytes, true);
-            }
+    /// Allocates the whole open block at once, to avoid copying it each time it grows.
+    fn open_block(&mut self) {
+        debug_assert!(self.open.len() < BLOCK_BYTES, "a full block is still open");
+        if self.open.capacity() == 0 {
+            self.open = self.spare.pop().unwrap_or_default();
         }
-    }
-
-    /// Adds a closed block, unless `bytes` is empty. The open block must be empty.
-    fn push(&mut self, bytes: Bytes, is_shared: bool) {
-        debug_assert!(self.open.is_empty(), "the bytes would change their order");
-        if bytes.is_empty() {
-            return;
-        }
-        if !is_shared {
-            self.copied_bytes += bytes.len();
-        }
-        self.closed.push_back(Block {
-            end: self.closed_end() + bytes.len() as u64,
-            bytes,
-            is_shared,
-        });
+        self.open.reserve_exact(BLOCK_BYTES - self.open.len());
     }
 
     /// Whether the backlog has everything after `offset`, so that a replica can continue from there.
@@ -171,7 +134,7 @@ impl Backlog {
         (self.begin..=self.end()).contains(&offset)
     }
 
-    /// Appends up to `max_bytes` after `offset` to `out`. Returns the offset after them.
+    /// Appends up to about `max_bytes` after `offset` to `out`. Returns the offset after them.
     ///
     /// # Panics
     /// When the backlog does not cover `offset`. [`Replication::trim`](crate::replication::state::Replication::trim) keeps what
@@ -180,16 +143,25 @@ impl Backlog {
         assert!(self.covers(offset), "what a replica lacks is kept");
 
         let before = out.len() as u64;
-        let end = offset.saturating_add(max_bytes as u64).min(self.end());
-        for (block, part) in self.closed_parts(offset..end) {
-            // Sharing a block avoids a copy, but is not worth it for a few bytes.
-            if part.len() < SPLICED_BYTES_MIN {
-                out.tail().extend_from_slice(&block[part]);
-            } else {
-                out.splice(block.slice(part));
+        let limit = offset.saturating_add(max_bytes as u64);
+        let mut position = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let end = loop {
+            let from = position % BLOCK_BYTES;
+            let Some(block) = self.full.get(position / BLOCK_BYTES) else {
+                out.tail().extend_from_slice(&self.open[from..]);
+                break self.end();
+            };
+            if self.begin + position as u64 >= limit {
+                break self.begin + position as u64;
             }
-        }
-        out.tail().extend_from_slice(self.open_part(offset..end));
+            // Sharing a block avoids a copy, but is not worth it for a few bytes.
+            if BLOCK_BYTES - from < SPLICED_BYTES_MIN {
+                out.tail().extend_from_slice(&block[from..]);
+            } else {
+                out.splice(block.slice(from..));
+            }
+            position += BLOCK_BYTES - from;
+        };
 
         debug_assert_eq!(
             out.len() as u64 - before,
@@ -201,43 +173,30 @@ impl Backlog {
 
     /// Appends a copy of exactly these `offsets` to `out`. The backlog must cover them.
     pub(in crate::replication) fn copy(&self, offsets: Range<u64>, out: &mut Vec<u8>) {
-        for (block, part) in self.closed_parts(offsets.clone()) {
-            out.extend_from_slice(&block[part]);
+        let index = |offset: u64| usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let (mut position, end) = (index(offsets.start), index(offsets.end));
+
+        while position < end {
+            let block = self.full.get(position / BLOCK_BYTES);
+            let block = block.map_or(self.open.as_slice(), |block| &block[..]);
+            let from = position % BLOCK_BYTES;
+            let len = (end - position).min(BLOCK_BYTES - from);
+            out.extend_from_slice(&block[from..from + len]);
+            position += len;
         }
-        out.extend_from_slice(self.open_part(offsets));
     }
 
-    /// The bytes from `offset` on, in pieces of at most [`BLOCK_BYTES`]. Only the last one is a copy. The backlog must cover `offset`.
+    /// The bytes from `offset` on, in blocks. Only the last one is a copy. The backlog must cover `offset`.
     pub(in crate::replication) fn blocks_from(&self, offset: u64) -> impl Iterator<Item = Bytes> {
-        let offsets = offset..self.end();
-        let open = Bytes::copy_from_slice(self.open_part(offsets.clone()));
-        self.closed_parts(offsets)
-            .flat_map(|(block, part)| {
-                let pieces = block[part].chunks(BLOCK_BYTES);
-                pieces.map(|piece| block.slice_ref(piece))
-            })
-            .chain((!open.is_empty()).then_some(open))
-    }
+        let mut skipped = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let blocks = self.full.iter().cloned();
+        let blocks = blocks.chain([Bytes::copy_from_slice(&self.open)]);
 
-    /// The closed blocks that have some of these `offsets`, each with the indexes of those.
-    fn closed_parts(&self, offsets: Range<u64>) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
-        // A replica that keeps up needs only the open block.
-        let first = if offsets.start < self.closed_end() {
-            self.closed
-                .partition_point(|block| block.end <= offsets.start)
-        } else {
-            self.closed.len()
-        };
-        self.closed.range(first..).map_while(move |block| {
-            let start = block.end - block.bytes.len() as u64;
-            let part = indexes(&offsets, start, block.bytes.len());
-            (!part.is_empty()).then_some((&block.bytes, part))
+        blocks.filter_map(move |block| {
+            let from = skipped.min(block.len());
+            skipped -= from;
+            (from < block.len()).then(|| block.slice(from..))
         })
-    }
-
-    /// The bytes of the open block that have these `offsets`.
-    fn open_part(&self, offsets: Range<u64>) -> &[u8] {
-        &self.open[indexes(&offsets, self.closed_end(), self.open.len())]
     }
 
     /// Removes the bytes from offset `end` on.
@@ -251,17 +210,12 @@ impl Backlog {
         }
 
         self.erased_end = self.erased_end.min(end);
-        let mut cut = Bytes::new();
-        while let Some(block) = self.closed.pop_back_if(|block| block.end > end) {
-            if !block.is_shared {
-                self.copied_bytes -= block.bytes.len();
-            }
-            self.open.clear();
-            cut = block.bytes;
+        let len = usize::try_from(end - self.begin).unwrap_or(usize::MAX);
+        if let Some(block) = self.full.get(len / BLOCK_BYTES) {
+            self.open = block.to_vec();
+            self.full.truncate(len / BLOCK_BYTES);
         }
-        let kept = usize::try_from(end - self.closed_end()).unwrap_or(usize::MAX);
-        self.open.truncate(kept);
-        self.append(&cut[..kept.min(cut.len())]);
+        self.open.truncate(len % BLOCK_BYTES);
     }
 
     /// Notes that the stream has had the replication ID `id` up to offset `end`, and has another one from there on.
@@ -300,56 +254,44 @@ impl Backlog {
         self.earlier_ids.include(id, offset)
     }
 
-    /// Asserts that the offsets of the blocks fit their lengths.
+    /// Asserts that all full blocks have the same fixed size, on which the offset calculations rely.
     pub(in crate::replication) fn check(&self) {
-        let (mut end, mut copied_bytes) = (self.begin, 0);
-        for block in &self.closed {
-            end += block.bytes.len() as u64;
-            assert_eq!(block.end, end, "a block of the backlog has a wrong offset");
-            if !block.is_shared {
-                copied_bytes += block.bytes.len();
-            }
-        }
-        assert_eq!(self.copied_bytes, copied_bytes, "the memory of the backlog");
+        assert!(
+            self.full.iter().all(|block| block.len() == BLOCK_BYTES),
+            "a full block of the backlog has another size"
+        );
+        assert!(
+            self.open.len() < BLOCK_BYTES,
+            "the open block of the backlog is full"
+        );
     }
 
-    /// Removes closed blocks that end at or before `offset`.
+    /// Removes full blocks that end at or before `offset`.
     pub(in crate::replication) fn forget(&mut self, offset: u64) {
-        while let Some(block) = self.closed.pop_front_if(|block| block.end <= offset) {
-            self.begin = block.end;
-            if block.is_shared {
-                continue;
-            }
-            self.copied_bytes -= block.bytes.len();
-
-            // Another block or the output of a replica may still have the allocation.
-            if let Ok(mut spare) = block.bytes.try_into_mut() {
-                spare.clear();
-                if spare.try_reclaim(BLOCK_BYTES) {
-                    self.spare.push(spare);
-                }
+        let end = self.end();
+        while self.begin + BLOCK_BYTES as u64 <= offset
+            && let Some(block) = self.full.pop_front()
+        {
+            self.begin += BLOCK_BYTES as u64;
+            // The output of a replica may still have the block.
+            if let Ok(mut block) = block.try_into_mut() {
+                block.clear();
+                self.spare.push(block.into());
             }
         }
-
-        let wanted = self.copied_bytes / BLOCK_BYTES / BLOCKS_PER_SPARE;
-        self.spare.truncate(wanted.min(SPARE_BLOCKS_MAX));
-        if self.closed.capacity() > 4 * self.closed.len() + SPARE_BLOCKS_MAX {
-            self.closed.shrink_to(2 * self.closed.len());
-        }
+        self.spare
+            .truncate(SPARE_BLOCKS_MAX.min(self.full.len() / BLOCKS_PER_SPARE));
+        debug_assert_eq!(
+            self.end(),
+            end,
+            "the end of the stream moves when its begin is forgotten"
+        );
     }
-}
-
-/// The indexes of `offsets` in `len` bytes that begin at the offset `start`.
-fn indexes(offsets: &Range<u64>, start: u64, len: usize) -> Range<usize> {
-    let index =
-        |offset: u64| usize::try_from(offset.saturating_sub(start)).map_or(len, |at| at.min(len));
-    index(offsets.start).min(index(offsets.end))..index(offsets.end)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dovetail_aof::SharedArgs;
 
     fn sample(len: usize) -> Vec<u8> {
         (0..len).map(|n| u8::try_from(n % 251).unwrap()).collect()
@@ -420,64 +362,14 @@ mod tests {
         backlog.read(0, BLOCK_BYTES, &mut unsent);
 
         backlog.forget(2 * BLOCK_BYTES as u64);
-        assert_eq!(backlog.spare_memory(), BLOCK_BYTES);
+        assert_eq!(backlog.memory(), 39 * BLOCK_BYTES);
         backlog.append(&all[7..][..BLOCK_BYTES]);
-        assert_eq!(backlog.spare_memory(), 0);
+        assert_eq!(backlog.memory(), 39 * BLOCK_BYTES);
 
         let mut newest = Vec::new();
         backlog.copy(all.len() as u64..backlog.end(), &mut newest);
         assert!(newest == all[7..][..BLOCK_BYTES]);
         assert!(unsent.to_vec() == all[..BLOCK_BYTES]);
-    }
-
-    #[test]
-    fn shared_arguments_can_be_read_cut_and_forgotten_around_each_boundary() {
-        let all = sample(6 * BLOCK_BYTES);
-        // Copied bytes and shared arguments take turns. The first allocation is full just before the third argument.
-        let lengths = [
-            40,
-            20_000,
-            0,
-            100_000,
-            BLOCK_BYTES - 40,
-            16_384,
-            70_000,
-            16_385,
-            2,
-        ];
-        let args = SharedArgs::default();
-        let filled = || {
-            let (mut backlog, mut rest) = (Backlog::new(0), all.as_slice());
-            for (number, len) in lengths.into_iter().enumerate() {
-                let bytes = rest.split_off(..len).unwrap();
-                match number % 2 {
-                    0 => backlog.append(bytes),
-                    _ => backlog.append_arg(args.share(bytes.to_vec()).1),
-                }
-            }
-            backlog
-        };
-
-        let total: usize = lengths.iter().sum();
-        let boundaries = (1..lengths.len()).map(|count| lengths[..count].iter().sum::<usize>());
-        for at in boundaries.flat_map(|at| at - 1..=at + 1) {
-            let (mut backlog, offset) = (filled(), at as u64);
-            let mut out = ReplyBuf::new();
-            assert_eq!(backlog.read(0, at, &mut out), offset);
-            backlog.read(offset, usize::MAX, &mut out);
-            let blocks: Vec<_> = backlog.blocks_from(offset).collect();
-            assert!(blocks.concat() == all[at..total], "{at}");
-
-            backlog.truncate(offset);
-            backlog.append(&all[..BLOCK_BYTES]);
-            backlog.forget(offset);
-            backlog.check();
-            let mut copy = Vec::new();
-            backlog.copy(offset..backlog.end(), &mut copy);
-            assert!(copy == all[..BLOCK_BYTES], "{at}");
-            assert!(out.to_vec() == all[..total], "{at}");
-        }
-        assert_eq!(args.memory(), 0);
     }
 
     #[test]
