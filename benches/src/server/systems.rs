@@ -134,11 +134,14 @@ impl System {
 
     /// Fails if the system's poller cannot serve this many clients.
     pub(crate) fn ensure_room_for(&self, connections: usize) -> Result<()> {
-        let (Kind::Dovetail(poller) | Kind::Null(poller)) = &self.kind else {
-            return Ok(());
+        // Dovetail keeps some descriptors for its files.
+        let (poller, reserved) = match &self.kind {
+            Kind::Dovetail(poller) => (poller, 32),
+            Kind::Null(poller) => (poller, 0),
+            Kind::Peer => return Ok(()),
         };
         ensure!(
-            poller != "select" || connections < select::LIMIT,
+            poller != "select" || connections + reserved < select::LIMIT,
             "select ends at its limit of {} descriptors (FD_SETSIZE)",
             select::LIMIT
         );
