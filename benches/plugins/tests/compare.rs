@@ -71,7 +71,7 @@ fn command_of_the_poller_tutorial_exports_a_figure() {
 fn commands_of_the_poller_tutorial_compare_the_rings() {
     let page = include_str!("../../../docs/writing-a-poller.md");
     // The value of a directive on the command line is part of each name.
-    for (ring, suffix) in [("sqpoll", ""), ("zero-copy", "-no")] {
+    for (ring, suffix) in [("sqpoll", ""), ("zero-copy", " io-uring-defer-taskrun=no")] {
         let command = page
             .lines()
             .filter_map(|line| line.strip_prefix("cargo run --release -- "))
