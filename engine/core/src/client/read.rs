@@ -16,10 +16,7 @@ use dovetail_base::ConnId;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
-use dovetail_seam::poller::{AFTER_VALUE_BYTES, Share};
-
-/// The room for a request that has filled a whole read, such as a long MSET. Growing by steps would copy it twice more.
-const LONG_REQUEST_BYTES: usize = 128 << 10;
+use dovetail_seam::poller::AFTER_VALUE_BYTES;
 
 /// A closed client must log in within this many requests, or the rest is dropped. Nobody gets its errors, so the output limit
 /// that stops other strangers would never stop it.
@@ -47,15 +44,10 @@ impl Chunk<'_> {
     /// The bytes from offset `from` on, to be kept with the connection.
     fn rest(self, from: usize) -> Box<Partial> {
         match self {
-            Self::Borrowed(bytes) => {
-                let rest = &bytes[from..];
-                let mut partial = Box::<Partial>::default();
-                if rest.len() >= Share::Client.bytes() {
-                    partial.bytes.reserve(rest.len().max(LONG_REQUEST_BYTES));
-                }
-                partial.append(rest);
-                partial
-            }
+            Self::Borrowed(bytes) => Box::new(Partial {
+                bytes: bytes[from..].to_vec(),
+                ..Partial::default()
+            }),
             Self::Owned(mut partial) => {
                 partial.consume(from);
                 partial
