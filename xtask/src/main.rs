@@ -25,8 +25,8 @@ use check::{audit, lint, macos, one_build, surface, tidy};
 use install::{guides, kafka, peers, programs, setup};
 use release::{package, steps, wheel};
 use suites::{
-    advised_applications, arm64, client_suites, containers, fakeredis_projects, linux61, portable,
-    power_cut, python, simulator_scenarios, test, verdicts,
+    advised_applications, arm64, client_suites, containers, fakeredis_projects, git_install,
+    linux61, portable, power_cut, python, simulator_scenarios, test, verdicts,
 };
 use workspace::Workspace;
 
@@ -143,6 +143,9 @@ enum Task {
         #[arg(value_name = "CLIENT", value_parser = client_suites::names())]
         clients: Vec<String>,
     },
+    /// Run the README's `cargo install` on the last commit, in a temporary folder, and try the programs. Their allocator must
+    /// have the settings of the server in target/release.
+    GitInstall,
     /// Build the Python wheel, in target/wheels.
     Wheel(wheel::WheelArgs),
     /// Run the tests that apply to the portable fallbacks, which macOS uses. Works on Linux and on macOS.
@@ -226,6 +229,7 @@ fn run(task: Task) -> Result<()> {
         Task::Containers { options } => containers::test(&workspace, &options),
         Task::SimulatorScenarios { programs } => simulator_scenarios::run(&workspace, programs),
         Task::ClientSuites { clients } => client_suites::run(&workspace, &clients),
+        Task::GitInstall => git_install::test(&workspace),
         Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Portable => portable::test(&workspace),
         Task::Macos => macos::link(&workspace),

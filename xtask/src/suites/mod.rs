@@ -7,6 +7,7 @@ pub(crate) mod client_suites;
 pub(crate) mod compressed;
 pub(crate) mod containers;
 pub(crate) mod fakeredis_projects;
+pub(crate) mod git_install;
 pub(crate) mod linux61;
 pub(crate) mod portable;
 pub(crate) mod power_cut;

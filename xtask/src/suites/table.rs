@@ -750,6 +750,12 @@ pub(crate) const SUITES: &[Suite] = &[
     .long()
     .waits(),
     suite(
+        "install",
+        "does the README's command install working programs from a git URL?",
+        &[(Program::Cargo, "build --release"), (Program::Xtask, "git-install")],
+    )
+    .long(),
+    suite(
         "wheel",
         "does the wheel install and work where there is no compiler?",
         one!(Xtask, "wheel --check --profile release"),
