@@ -226,7 +226,7 @@ fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Rel
         replication.return_to_previous_id();
     }
     replication.note_replicated_changes(ctx.keyspace);
-    replication.has_stopped_waiting |=
+    replication.has_abandoned_replies |=
         replication.waits_for_acks() && replication.released() < ctx.propagation.last_record_end();
 
     match &mut replication.role.0 {

@@ -145,8 +145,8 @@ pub(crate) struct Replication {
     policy_waits: bool,
     /// Whether it gets those of the link, instead of those of the replicas.
     policy_counts_link: bool,
-    /// This server was a primary whose changes lacked acknowledgements, and has become a replica in this iteration.
-    pub(super) has_stopped_waiting: bool,
+    /// A term or the role of primary has ended in this iteration, so nothing will confirm the replies that wait.
+    pub(super) has_abandoned_replies: bool,
     copies: u32,
     pub(super) restriction: ReplicationRestriction,
     /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
@@ -193,7 +193,7 @@ impl Replication {
             ack_policy: (ASYNCHRONOUS.open)(1, ParameterValues::NONE),
             policy_waits: false,
             policy_counts_link: false,
-            has_stopped_waiting: false,
+            has_abandoned_replies: false,
             copies: 1,
             restriction: ReplicationRestriction::None,
             log_to_stream_offset: 0,

@@ -101,8 +101,6 @@ pub(crate) struct Quorum {
     durable_at: u64,
     /// The state of the stream and the dataset after the last marker.
     marked: Option<MarkedState>,
-    /// A term has ended: the replies that wait for its rounds must become errors.
-    has_abandoned_replies: bool,
     has_warned_of_sentinel: bool,
 }
 
@@ -151,11 +149,6 @@ impl Quorum {
         }
     }
 
-    fn enter(&mut self, stage: Stage) {
-        self.has_abandoned_replies |= self.term().is_some();
-        self.stage = stage;
-    }
-
     /// Notes that the dataset was replaced by one that ends with `marker`. `None` if its position is unknown.
     pub(super) fn replace_data(&mut self, marker: Option<Marker>) {
         self.voter.replace_data(marker);
@@ -200,7 +193,8 @@ impl Replication {
             false => Stage::Nominated(Campaign::new(now)),
         };
         if let Some(quorum) = &mut self.quorum {
-            quorum.enter(stage);
+            self.has_abandoned_replies |= quorum.term().is_some();
+            quorum.stage = stage;
         }
     }
 
@@ -212,9 +206,7 @@ impl Replication {
     /// Whether a term or the role of primary has ended since the last call, so that nothing will confirm the replies that wait.
     #[inline]
     pub(crate) fn take_abandoned_replies(&mut self) -> bool {
-        let quorum = self.quorum.as_deref_mut();
-        let has_term_ended = quorum.is_some_and(|it| std::mem::take(&mut it.has_abandoned_replies));
-        std::mem::take(&mut self.has_stopped_waiting) || has_term_ended
+        std::mem::take(&mut self.has_abandoned_replies)
     }
 
     /// Notes that the dataset has a part of a change, or is gone, so that its marker does not describe it.
@@ -290,7 +282,6 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         },
         durable_at: 0,
         marked: None,
-        has_abandoned_replies: false,
         has_warned_of_sentinel: false,
     };
     server.replication.quorum = Some(Box::new(quorum));

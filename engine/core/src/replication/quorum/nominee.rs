@@ -241,7 +241,7 @@ fn carry_out(server: &mut ServerState, action: CampaignAction) {
     };
 
     let term = Term::new(server.now.monotonic, &server.config);
-    quorum.enter(Stage::Leading(Box::new(term)));
+    quorum.stage = Stage::Leading(Box::new(term));
     if let Some(leading) = replication.role.leading_mut() {
         leading.end_restart_check();
         leading.is_complete = true;

@@ -6,7 +6,7 @@
 //! Offsets are those of the propagated changes, not those of the replication stream.
 
 use super::election::BUSY_MAX;
-use super::nominee::{Ballot, Campaign};
+use super::nominee::Ballot;
 use super::{MarkedState, Stage, acknowledges_from_disk};
 use crate::ctx::ServerCtx;
 use crate::replication::primary::replicas::{self, Replica};
@@ -641,9 +641,7 @@ pub(super) fn lead(server: &mut ServerState) {
 
     // Replicas learn the lease when they vote.
     if term.lease_ms != server.config.replication.quorum_lease_ms || is_outbid {
-        if let Some(quorum) = &mut replication.quorum {
-            quorum.enter(Stage::Nominated(Campaign::new(now)));
-        }
+        replication.enter_quorum_stage(now);
         let line = "This primary asks its replicas to confirm it in a new epoch";
         server.host.log(log_event::QUORUM_CHANGED, line);
         server.update_restriction();
