@@ -23,6 +23,9 @@ use dovetail_seam::replication::{AckPolicyEntry, replication_modes};
 use std::cell::RefCell;
 use std::rc::Rc;
 
+/// Enough room for the line ends and lengths that RESP adds for each argument.
+const FRAMING_BYTES: usize = 24;
+
 /// A host without a process: it logs nothing, and refuses every operation that needs a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NullHost;
@@ -188,11 +191,10 @@ impl Embedded {
 
     /// Runs one request made of `argv` and returns the bytes of its reply.
     pub fn call(&mut self, now: Now, argv: &[&[u8]]) -> Vec<u8> {
-        let mut wire = format!("*{}\r\n", argv.len()).into_bytes();
-        for arg in argv {
-            wire.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            wire.extend_from_slice(arg);
-            wire.extend_from_slice(b"\r\n");
+        let len = argv.iter().map(|arg| arg.len() + FRAMING_BYTES).sum();
+        let mut wire = Vec::with_capacity(len);
+        if !argv.is_empty() {
+            dovetail_aof::write::command(&mut wire, argv);
         }
         self.raw(now, &mut wire)
     }
@@ -228,7 +230,7 @@ impl Embedded {
                 continue;
             }
             self.engine.drain_replies(&mut |_, reply: &mut ReplyBuf| {
-                answer.extend_from_slice(&reply.to_vec());
+                reply.append_to(&mut answer);
                 0
             });
             if !self.engine.is_busy() {

@@ -398,12 +398,18 @@ impl ReplyBuf {
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::with_capacity(self.len());
-        self.for_each_slice(&mut |slice| {
-            all.extend_from_slice(slice);
-            true
-        });
+        self.append_to(&mut all);
         debug_assert_eq!(all.len(), self.len(), "all pieces were copied");
         all
+    }
+
+    /// Copies the whole content to the end of `out`.
+    pub fn append_to(&self, out: &mut Vec<u8>) {
+        out.reserve(self.len());
+        self.for_each_slice(&mut |slice| {
+            out.extend_from_slice(slice);
+            true
+        });
     }
 
     /// A copy of the content in which each range of `edits` is replaced by its text. The ranges must be in order.
