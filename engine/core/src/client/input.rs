@@ -2,6 +2,9 @@
 
 use dovetail_resp::{Args, Limits, Parser, Stop};
 
+/// A full buffer makes room for so many pieces of input. Doubling alone would copy an MSET of 100 KB twice more.
+const PIECES_AHEAD: usize = 4;
+
 /// The incomplete input of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
@@ -38,6 +41,12 @@ impl Partial {
             self.large_arg_len, 0,
             "the poller has not put these bytes into the buffer of the large argument"
         );
+
+        if self.bytes.capacity() - self.bytes.len() < bytes.len() {
+            // A client that has sent one long piece may stall, so only two of them justify much room.
+            let piece = bytes.len().min(self.unread().len());
+            self.bytes.reserve(bytes.len().max(PIECES_AHEAD * piece));
+        }
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -162,5 +171,33 @@ impl Input {
                 + partial.parser.memory()
                 + size_of::<Partial>()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const READ_BYTES: usize = 24 << 10;
+
+    /// The capacity of the buffer after each of these reads.
+    fn capacities<const N: usize>(reads: [usize; N]) -> [usize; N] {
+        let mut partial = Partial::default();
+        reads.map(|len| {
+            partial.append(&vec![0; len]);
+            partial.bytes.capacity()
+        })
+    }
+
+    #[test]
+    fn a_request_of_five_reads_moves_only_once() {
+        let reads = capacities([READ_BYTES; 5]).map(|bytes| bytes / READ_BYTES);
+        assert_eq!(reads, [1, 5, 5, 5, 5]);
+    }
+
+    #[test]
+    fn one_long_read_reserves_no_more_than_doubling() {
+        assert_eq!(capacities([200, READ_BYTES]), [200, 200 + READ_BYTES]);
+        assert_eq!(capacities([READ_BYTES, 200]), [READ_BYTES, 2 * READ_BYTES]);
     }
 }
