@@ -225,9 +225,8 @@ impl Experiment<'_> {
         lines.extend(overview::caveats(self.section));
         let rows = shortened(self.section).0;
         for note in distinct(rows.iter().flat_map(|row| &row.notes)) {
-            let noted = rows.iter().filter(|row| row.notes.contains(note));
-            let systems = distinct(noted.map(|row| row.system.as_str())).join(", ");
-            lines.push(format!("Note on {systems}: {note}."));
+            let scope = scope_of_note(&rows, note);
+            lines.push(format!("Note on {scope}: {}.", note.trim_end_matches('.')));
         }
         lines
     }
@@ -545,6 +544,25 @@ fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: Option<&
     page.render_with_style(include_str!("lessons.css"))
 }
 
+/// Names the rows that have `note`: whole scenarios, else whole systems, else single rows.
+fn scope_of_note(rows: &[Row], note: &str) -> String {
+    let (noted, others): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.has_note(note));
+    if others.is_empty() {
+        return "all rows".to_owned();
+    }
+
+    let names = noted.iter().map(|row| {
+        if others.iter().all(|other| other.scenario != row.scenario) {
+            row.scenario.to_string()
+        } else if others.iter().all(|other| other.system != row.system) {
+            row.system.clone()
+        } else {
+            format!("{} at {}", row.system, row.scenario)
+        }
+    });
+    distinct(names).join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -571,6 +589,22 @@ mod tests {
             sections: vec![section],
             ..Record::default()
         }
+    }
+
+    #[test]
+    fn note_names_only_the_rows_that_have_it() {
+        let scope = |noted: &[usize]| {
+            let mut rows = record(1).sections.remove(0).rows;
+            for &index in noted {
+                rows[index].note("slow");
+            }
+            scope_of_note(&rows, "slow")
+        };
+
+        assert_eq!(scope(&[0, 1, 2, 3, 4, 5]), "all rows");
+        assert_eq!(scope(&[0, 2, 4]), "redis-8.8.0");
+        assert_eq!(scope(&[0, 1]), "rtt=1 pipeline=1");
+        assert_eq!(scope(&[5]), "dovetail-epoll at rtt=10 pipeline=100");
     }
 
     #[test]
