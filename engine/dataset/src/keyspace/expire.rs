@@ -43,6 +43,11 @@ impl Keyspace {
             let Due::Removed(object) = due else {
                 return;
             };
+
+            // A snapshot has just copied the value, which may be large. The caller must be able to stop before the next one.
+            if object.is_some() && db.store().is_capturing() {
+                *steps = 0;
+            }
             self.finish_expiry(index, key, object);
         }
     }
@@ -213,11 +218,47 @@ fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::ExpireTime;
+    use crate::keyspace::{DatasetCapture, Entry, ExpireTime};
     use crate::value::string::{TAG_STRING, body_of};
     use dovetail_base::Now;
     use dovetail_memory::HeapPages;
     use std::rc::Rc;
+
+    struct Discard;
+
+    impl DatasetCapture for Discard {
+        fn receive(&self, _: DbIndex, _: Entry<'_>) {}
+
+        fn receive_part(&self, _: DbIndex, _: Entry<'_>) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn a_snapshot_gets_one_large_expired_value_at_a_time() {
+        const DB: DbIndex = DbIndex(0);
+        let mut keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
+        let value = vec![b'v'; 100_000];
+        for name in [b"a", b"b", b"c"] {
+            let key = keyspace.key(name);
+            let at = ExpireTime::At(1000);
+            keyspace.db(DB).put(&key, TAG_STRING, body_of(&value), at);
+        }
+        let capture: Rc<dyn DatasetCapture> = Rc::new(Discard);
+        keyspace.begin_capture(&capture);
+        keyspace.set_now(Now {
+            unix_us: 2_000_000,
+            ..Now::default()
+        });
+
+        let mut steps = 10_000;
+        keyspace.expire_due(DB, &mut steps);
+        assert_eq!((keyspace.stats.expired_actively, steps), (1, 0));
+
+        keyspace.end_capture();
+        keyspace.expire_due(DB, &mut 10_000);
+        assert_eq!(keyspace.stats.expired_actively, 3);
+    }
 
     #[test]
     fn the_oldest_expired_key_is_known_while_others_are_being_removed() {
