@@ -44,8 +44,8 @@ pub(super) static LESSON: Lesson = Lesson {
          few keys have expired, so a sample finds few of them and the loop stops at once. Expired keys pile up for a \
          second or two, until they fill more than a quarter of a sample. Then the loop deletes them in bursts.",
         "**Ordered expiry** returns to the clients after about 0.2 ms of work, so it needs no jitter. If its row \
-         still has a spike of several milliseconds, compare that with the server's CPU time on the right. The server \
-         was not running for most of that wait, probably because the machine was busy with something else.",
+         still has a spike of several milliseconds, compare that with the server's CPU time on the right. If that \
+         is much shorter, the server was not running, probably because the machine was busy with something else.",
         "**Redis** gains less from jitter, because it goes on down to a tenth, and its samples are not random. It \
          walks through its table of TTLs in order, and continues where it has stopped. The keys ahead are those that \
          it has not checked for the longest time, so one sample after the other has enough expired keys, and it \

@@ -39,8 +39,9 @@ pub(super) static LESSON: Lesson = Lesson {
         "With `always`, every client waits for the disk. It is still much faster than one `fsync` per write would \
          be, because all writes that arrive together share one call. This is called **group commit**. The gap \
          depends heavily on the disk.",
-        "If the bar for `no` is generator-bound, the true cost of `always` can only be higher than measured, and the \
-         result says \"at least\". The same limit could also hide a small cost of `everysec`.",
+        "A generator-bound bar is a lower bound. If it is the one for `no`, the true cost of `always` can only be \
+         higher than measured, and the result says \"at least\". The same limit could also hide a small cost of \
+         `everysec`.",
         "Here `no` loses every write since the start, because the power fails within two seconds. In a longer run, \
          Linux would write the data out by itself after about 30 seconds.",
         "The servers wait for the same disk, so where their bars differ, it is mostly because one needs less CPU time \

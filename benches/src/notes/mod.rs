@@ -19,6 +19,7 @@ mod pollers;
 mod recovery;
 mod results;
 
+use crate::benchmarks::eviction::{NO_OTHER_KEYS, PROTECTS};
 use crate::parameters::rounded_down;
 use crate::record::{Metric, Row};
 use crate::report::timeline::Lanes;
@@ -200,6 +201,11 @@ impl Verdict {
             unsupported,
         }
     }
+}
+
+/// Whether a lesson shows this note of a row. No lesson has permanent keys, so the notes on them would only confuse.
+pub(crate) fn is_shown(note: &str) -> bool {
+    ![NO_OTHER_KEYS, PROTECTS].contains(&note)
 }
 
 /// The lesson of that name.

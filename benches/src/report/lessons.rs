@@ -224,7 +224,8 @@ impl Experiment<'_> {
 
         lines.extend(overview::caveats(self.section));
         let rows = shortened(self.section).0;
-        for note in distinct(rows.iter().flat_map(|row| &row.notes)) {
+        let all_notes = distinct(rows.iter().flat_map(|row| &row.notes));
+        for note in all_notes.into_iter().filter(|note| notes::is_shown(note)) {
             let scope = scope_of_note(&rows, note);
             lines.push(format!("Note on {scope}: {}.", note.trim_end_matches('.')));
         }
