@@ -391,7 +391,8 @@ pub(super) fn replica_behind(view: &CheckInput<'_, '_>) -> Option<String> {
     let now = view.ctx.now.monotonic;
 
     let mut problems = Vec::new();
-    for replica in ctx.server.replication.replicas().servers() {
+    let replicas = ctx.server.replication.replicas().servers();
+    for replica in replicas.filter(|replica| !replica.is_backup_client()) {
         let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
         let port = replica.port();
         let secs = replica.lag_secs(now);

@@ -1,7 +1,8 @@
-//! The alerts for a primary that is frozen or refuses the login, and for a slow script.
+//! The alerts for a primary that is frozen or refuses the login, for a resync, and for a slow script.
 
 use super::Rig;
 use super::replication::{answers, attach_replica, follow_primary, greet, info, rig_with};
+use crate::replication::Stage;
 use dovetail_seam::machine::Machine as _;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -25,6 +26,20 @@ fn refuse_login(rig: &mut Rig, replies: &str) {
     rig.send(primary, replies.as_bytes());
     rig.end_iteration();
     assert!(rig.is_closed(primary));
+}
+
+#[test]
+fn a_full_resync_raises_an_alert_but_a_backup_does_not() {
+    for is_backup in [false, true] {
+        let (mut rig, client) = rig_with(&[]);
+        let replica = attach_replica(&mut rig, 7001);
+        let conn = rig.peers[replica].id;
+        let replication = &mut rig.engine.server.replication;
+        replication.pretend_resync(conn, Stage::Loading, is_backup);
+
+        let alert = alert_after(&mut rig, client, 1, "replica-behind");
+        assert_eq!(alert.is_empty(), is_backup, "{alert}");
+    }
 }
 
 #[test]

@@ -272,6 +272,12 @@ impl Replica {
         }
     }
 
+    /// Whether this client wants only a snapshot, as `redis-cli --rdb` does.
+    #[must_use]
+    pub(crate) const fn is_backup_client(&self) -> bool {
+        self.wants_snapshot_only
+    }
+
     /// Whether the replica is online and receives the replication stream, unlike a client that only wanted a
     /// snapshot.
     #[must_use]
