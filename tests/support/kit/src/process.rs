@@ -685,8 +685,20 @@ impl Server {
     }
 }
 
+/// The results of [`exit_code`] for a panic, SIGABRT and SIGSEGV.
+const CRASH_CODES: [i32; 3] = [101, 134, 139];
+
 impl Drop for Server {
+    #[expect(clippy::print_stderr, reason = "a failed test shows this output")]
     fn drop(&mut self) {
+        // The test itself has seen only a closed connection, and the log goes with the folder.
+        if self.ended.is_none()
+            && let Ok(Some(status)) = self.poll_exit()
+            && CRASH_CODES.contains(&exit_code(status))
+        {
+            let (port, log) = (self.port, tail(&self.log()));
+            eprintln!("the server on port {port} has crashed, and its log ends with:\n{log}");
+        }
         self.kill();
     }
 }
