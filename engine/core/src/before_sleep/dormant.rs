@@ -110,6 +110,7 @@ impl Engine {
             || !server.debug_children.is_empty();
         // These are polled, so skipping them would delay their progress.
         let polls = server.is_unit_suspended()
+            || server.is_loading()
             || server.replication.has_link()
             || server.outputs.has_delayed_replies()
             || aof.pending_syncs > 0

@@ -2,10 +2,13 @@
 
 use super::delayed_replies::{REFUSED, rig_without_acknowledgements};
 use super::propagation::recorded;
-use super::replication::{follow_primary, rig_with as replicating};
+use super::replication::{HISTORY, follow_primary, greet, rig_with as replicating};
+use super::snapshot_loading::snapshot;
 use super::{Rig, wire};
+use dovetail_base::Micros;
 use dovetail_seam::host::{AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost};
 use dovetail_seam::log_event::LogEvent;
+use dovetail_seam::machine::Machine as _;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -248,6 +251,25 @@ fn a_replica_leaves_the_flush_of_its_primary_to_the_thread() {
 
     assert_eq!(rig.run(one, &["DBSIZE"]), ":1\r\n");
     assert_eq!(thread.lazy_free_pending(), 1);
+}
+
+#[test]
+fn a_resync_goes_on_at_once_if_the_thread_finishes_just_before_the_wait() {
+    let (mut rig, client) = replicating(&[(b"repl-diskless-load", b"flushdb")]);
+    fill(&mut rig, client);
+    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
+    let (primary, _) = greet(&mut rig);
+    let thread = Thread::install(&mut rig);
+
+    let bytes = snapshot(&["SET a 1"]);
+    let header = format!("+FULLRESYNC {HISTORY} 1000\r\n${}\r\n", bytes.len());
+    rig.send(primary, &[header.as_bytes(), &bytes].concat());
+    rig.end_iteration();
+    rig.end_iteration();
+    assert_eq!(thread.lazy_free_pending(), 1);
+
+    thread.0.borrow_mut().clear();
+    assert_eq!(rig.engine.wait_timeout(rig.now()), Some(Micros(0)));
 }
 
 #[test]
