@@ -6,8 +6,8 @@
 //! Not here: waiting for the dataset. Loading may take minutes, and clients are told about it.
 
 use crate::config_file::reason;
-use dovetail_backends::sys::Fd;
 use dovetail_backends::sys::process::{self, Forked, PipeMode};
+use dovetail_backends::sys::{Fd, alloc};
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
 use std::fs::File;
@@ -29,6 +29,7 @@ impl Launcher {
             process::exit_now(await_start(report));
         }
         process::detach()?;
+        alloc::resume_background_threads();
         Ok(Self(RefCell::new(Some(to.into()))))
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::{TempDir, exit_code, free_port};
-use dovetail_tests::{Address, Client, Setup, one_poller, uninterrupted, until};
+use dovetail_tests::{Address, Client, Setup, Value, one_poller, uninterrupted, until};
 
 /// A program that was started with these exact arguments. It is killed when this value is dropped.
 struct Started {
@@ -337,6 +337,31 @@ fn a_daemon_accepts_clients_when_its_command_has_ended(setup: &Setup) -> Result<
     })
 }
 
+/// These threads return freed memory to the kernel while the server is idle.
+fn a_daemon_keeps_the_threads_of_the_allocator(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let has_threads = |client: &mut Client| -> Result<bool> {
+        // INFO refreshes the statistics. Another allocator than jemalloc replies with an error.
+        client.info()?;
+        let threads = client.say("DEBUG MALLCTL stats.background_thread.num_threads")?;
+        Ok(matches!(threads, Value::Integer(1..)))
+    };
+    let in_foreground = has_threads(&mut setup.start()?.client()?)?;
+
+    let root = TempDir::new()?;
+    let options = ["--daemonize", "yes", "--enable-debug-command", "yes"];
+    let mut started = Started::new(setup, &root, &options)?;
+    ensure!(started.wait()? == 0, "{}", started.output());
+    let mut client = Client::connect(&Address::local(started.port))?;
+    let in_background = has_threads(&mut client);
+    client.send(&["SHUTDOWN", "NOSAVE"])?;
+
+    ensure!(in_background? == in_foreground);
+    Ok(())
+}
+
 fn a_daemon_that_cannot_start_says_why(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -360,6 +385,7 @@ fn a_daemon_that_cannot_start_says_why(setup: &Setup) -> Result<()> {
 
 one_poller!(
     a_daemon_accepts_clients_when_its_command_has_ended,
+    a_daemon_keeps_the_threads_of_the_allocator,
     a_daemon_that_cannot_start_says_why,
     packaged_files_start_as_a_systemd_service,
     systemd_learns_how_far_loading_has_come,

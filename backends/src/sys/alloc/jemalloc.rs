@@ -7,7 +7,7 @@ use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
 use std::alloc::{GlobalAlloc as _, Layout};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tikv_jemalloc_ctl::{epoch, opt, raw, stats, stats_print};
+use tikv_jemalloc_ctl::{background_thread, epoch, opt, raw, stats, stats_print};
 use tikv_jemallocator::Jemalloc;
 
 pub(super) const ALLOCATOR: Jemalloc = Jemalloc;
@@ -257,6 +257,14 @@ pub fn purge_huge_blocks_at_once() {
         // The arena is missing if the operator has turned it off, or the program uses another allocator.
         let name = format!("arena.{arena}.dirty_decay_ms");
         drop(control(&name, AllocatorRequest::Set(0)));
+    }
+}
+
+/// Starts the threads that return freed pages, which jemalloc does not have in the child of a fork.
+pub fn resume_background_threads() {
+    if opt::background_thread::read().is_ok_and(|is_wanted| is_wanted) {
+        // Without them, pages are returned only while the process allocates.
+        let _ignored = background_thread::write(true);
     }
 }
 

@@ -61,6 +61,9 @@ pub(super) unsafe fn resize(at: *mut u8, layout: Layout, size: usize) -> *mut u8
 /// Does nothing: the C library decides by itself when it unmaps huge blocks.
 pub const fn purge_huge_blocks_at_once() {}
 
+/// Does nothing: the C library has no such threads.
+pub const fn resume_background_threads() {}
+
 /// Does nothing, for the same reason as [`purge_huge_blocks_at_once`].
 pub const fn set_huge_blocks_temporary(_are_temporary: bool) {}
 

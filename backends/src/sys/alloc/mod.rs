@@ -24,7 +24,7 @@ use libc_malloc as heap;
 
 pub use heap::{
     class_bytes, control, figures, movable_heap, name, purge, purge_huge_blocks_at_once, report,
-    set_huge_blocks_temporary,
+    resume_background_threads, set_huge_blocks_temporary,
 };
 
 use heap::{ALLOCATOR, usable_bytes};
