@@ -118,16 +118,19 @@ fn edit_group<T>(
     .flatten()
 }
 
-/// Refuses to create a consumer if memory is far over `maxmemory`. A little over it is allowed, because it may take new
-/// consumers to drain the streams of a full server.
+/// Refuses to create a consumer if memory is far over `maxmemory`, and the group's consumers are a cause of that, as when a
+/// worker takes a new name for each read. It may take new consumers to drain the streams of a full server.
 fn check_consumer_memory(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], consumer: &[u8]) -> Outcome {
     if !ctx.is_far_over_maxmemory() {
         return Ok(());
     }
 
+    let share = ctx.limits().memory;
     let stream = peek(ctx.keyspace, ctx.db, &ctx.key(key));
-    let group = stream.and_then(|stream| stream.groups().get(group));
-    if group.is_some_and(|group| group.find_consumer(consumer).is_none()) {
+    if let Some(group) = stream.and_then(|stream| stream.groups().get(group))
+        && group.consumer_memory() as u64 > share
+        && group.find_consumer(consumer).is_none()
+    {
         return Err(GROWS_TOO_MUCH);
     }
     Ok(())

@@ -216,6 +216,31 @@ fn a_full_server_still_loads_a_script_and_accepts_a_new_consumer(setup: &Setup) 
     Ok(())
 }
 
+fn a_worker_with_a_new_name_drains_a_stream_that_is_far_over_the_limit(
+    setup: &Setup,
+) -> Result<()> {
+    let server = start(setup)?;
+    let mut client = server.client()?;
+    client.expect(GROUP[0], "+OK\r\n")?;
+    let value = "v".repeat(NAME_BYTES);
+    for id in 1..=30 {
+        client.call(&["XADD", "k", &format!("{id}-0"), "field", &value])?;
+    }
+    client.say("XREADGROUP GROUP group pod-1 COUNT 2 STREAMS k >")?;
+    client.expect("CONFIG SET maxmemory 1", "+OK\r\n")?;
+
+    for line in [
+        "XREADGROUP GROUP group pod-2 STREAMS k 0",
+        "XREADGROUP GROUP group pod-3 COUNT 1 STREAMS k >",
+        "XAUTOCLAIM k group pod-4 0 0 COUNT 1 JUSTID",
+        "XCLAIM k group pod-5 0 2-0 JUSTID",
+    ] {
+        let reply = client.say(line)?;
+        ensure!(!reply.is_error(), "{line}: {reply}");
+    }
+    client.expect("XACK k group 1-0 2-0 3-0", ":3\r\n")
+}
+
 fn a_cache_that_evicts_keys_loads_scripts_beyond_their_share(setup: &Setup) -> Result<()> {
     let server = start(setup)?;
     let mut client = server.client()?;
@@ -237,6 +262,7 @@ one_poller!(
     a_cache_that_evicts_keys_loads_scripts_beyond_their_share,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     all_that_a_client_allocates_is_stopped_by_a_limit,
+    a_worker_with_a_new_name_drains_a_stream_that_is_far_over_the_limit,
     short_names_count_with_their_tables,
     short_prefixes_count_with_their_tables,
     a_full_server_still_loads_a_script_and_accepts_a_new_consumer,

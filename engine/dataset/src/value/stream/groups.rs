@@ -289,8 +289,7 @@ pub struct Group {
 
 impl Measured for Group {
     fn owned_memory(&self) -> usize {
-        let consumers = heap_bytes(self.consumers.capacity() * size_of::<Option<Consumer>>());
-        consumers + self.by_name.memory() + self.pending.memory()
+        self.consumer_memory() + self.pending.memory()
     }
 }
 
@@ -303,6 +302,13 @@ impl Group {
             entries_read,
             ..Self::default()
         }
+    }
+
+    /// The bytes that the consumers take, without their pending entries.
+    #[must_use]
+    pub fn consumer_memory(&self) -> usize {
+        let slots = self.consumers.capacity() * size_of::<Option<Consumer>>();
+        heap_bytes(slots) + self.by_name.memory()
     }
 
     /// The entries that no consumer has acknowledged.
