@@ -11,6 +11,7 @@ pub mod collections;
 pub mod computation;
 pub mod continuation;
 pub mod ctx;
+pub mod cursor;
 pub mod docs;
 pub mod elements;
 pub mod error;

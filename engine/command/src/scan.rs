@@ -1,13 +1,13 @@
-//! Shared code of SCAN, HSCAN, SSCAN and ZSCAN: the cursor, the options and the reply.
+//! Shared code of SCAN, HSCAN, SSCAN and ZSCAN: the options, the walk and the reply.
 
 use super::options::is;
 use super::{CmdError, Options};
 use crate::budget::{Budget, ELEMENT_BYTES, OverBudget};
+use crate::cursor::Cursor;
 use crate::refuse;
-use dovetail_base::double::after_space;
 use dovetail_base::glob::{CaseFold, literal_prefix, matches_within, usual_steps};
-use dovetail_base::number::{Digits, parse_u64};
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_base::number::Digits;
+use dovetail_dataset::value::ElementHasher;
 use dovetail_resp::{Args, Reply};
 use std::cell::Cell;
 
@@ -15,74 +15,6 @@ use std::cell::Cell;
 const COUNT_DEFAULT: u64 = 10;
 /// A call visits at most COUNT times this many slots of the hash table, empty ones included.
 const STEPS_PER_ELEMENT: u64 = 10;
-
-/// A cursor has its position above this many bits. That keeps it below 10^14, which Lua still prints in full, for any
-/// collection and for a billion keys.
-const POSITION_SHIFT: u32 = 14;
-/// The bit of a cursor that says that its scan has already started over. The bits below it are the [`ScanOrder`].
-const HAS_RESTARTED: u64 = 1 << (POSITION_SHIFT - 1);
-
-/// Identifies the order in which this server visits keys and elements. It follows from the hash function, so it differs after a
-/// restart or a failover. It is never 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ScanOrder(u64);
-
-impl ScanOrder {
-    fn of(keyspace: &Keyspace) -> Self {
-        Self(1 + keyspace.hasher().hash_one(b"cursor") % (HAS_RESTARTED - 1))
-    }
-}
-
-/// The cursor of a request. Its position is valid only in the order of the server that has made it.
-#[derive(Clone, Copy, Debug)]
-pub struct Cursor {
-    number: u64,
-    own_order: ScanOrder,
-}
-
-impl Cursor {
-    /// Parses the cursor of a scan of `keyspace`, or of one of its values.
-    ///
-    /// # Errors
-    /// [`CmdError::InvalidCursor`].
-    pub fn read(arg: &[u8], keyspace: &Keyspace) -> Result<Self, CmdError> {
-        Ok(Self {
-            number: parse_cursor(arg)?,
-            own_order: ScanOrder::of(keyspace),
-        })
-    }
-
-    /// The position in the hash table that the cursor `arg` names; `None` if it is no cursor.
-    #[must_use]
-    pub fn position_in(arg: &[u8]) -> Option<u64> {
-        Some(parse_cursor(arg).ok()? >> POSITION_SHIFT)
-    }
-
-    const fn position(self) -> u64 {
-        self.number >> POSITION_SHIFT
-    }
-
-    const fn is_foreign(self) -> bool {
-        self.position() != 0 && self.number % HAS_RESTARTED != self.own_order.0
-    }
-
-    /// The cursor with which the same scan goes on at `position`.
-    const fn at(self, position: u64) -> u64 {
-        (position << POSITION_SHIFT) | (self.number & HAS_RESTARTED) | self.own_order.0
-    }
-
-    /// The cursor with which the scan begins again. It does so only once: a client whose requests are spread over several
-    /// servers would never finish.
-    fn restart(self) -> Result<u64, CmdError> {
-        if self.number & HAS_RESTARTED != 0 {
-            return refuse(
-                "ERR invalid cursor: it comes from another server. Start again from 0, and send the whole scan to one \
-                 server, or give all servers the same hash-seed",
-            );
-        }
-        Ok(self.at(0) | HAS_RESTARTED)
-    }
-}
 
 /// The commands of the SCAN family, which accept different options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,18 +156,20 @@ impl<'a> ScanOptions<'a> {
     /// Calls `step` from `cursor` on until enough elements are visited, and returns the cursor for the reply. Each
     /// `step` visits one position of the hash table, adds to the number of visited elements and returns the next position.
     ///
-    /// The cursor of another server visits nothing, and the scan starts over, because it would otherwise miss elements.
+    /// `hasher` orders the table. A cursor of another order visits nothing, and the scan starts over, because it would
+    /// otherwise miss elements.
     ///
     /// # Errors
     /// When the scan has started over before.
     pub fn walk(
         &self,
         cursor: Cursor,
+        hasher: &ElementHasher,
         steps_min: u64,
         mut step: impl FnMut(u64, &mut u64) -> u64,
     ) -> Result<u64, CmdError> {
         debug_assert!(self.count > 0, "a scan that visits nothing never ends");
-        if cursor.is_foreign() {
+        if cursor.is_foreign(hasher) {
             return cursor.restart();
         }
 
@@ -250,11 +184,7 @@ impl<'a> ScanOptions<'a> {
             }
             // The position stands still at a page that is on disk.
             if next == position || seen >= self.count || steps == 0 {
-                debug_assert!(
-                    next.leading_zeros() >= POSITION_SHIFT,
-                    "the position does not fit into a cursor"
-                );
-                return Ok(cursor.at(next));
+                return Ok(cursor.continue_at(next, hasher));
             }
             position = next;
         }
@@ -292,52 +222,4 @@ pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], count: 
 pub fn reply_empty_scan(reply: &mut Reply<'_>) {
     let start = reply.position();
     reply_scan(reply, start, 0, 0);
-}
-
-/// Parses a cursor: a number, with optional spaces and a plus sign in front.
-fn parse_cursor(arg: &[u8]) -> Result<u64, CmdError> {
-    let digits = after_space(arg);
-    let digits = digits.strip_prefix(b"+").unwrap_or(digits);
-    let zeros = digits.iter().take_while(|byte| **byte == b'0').count();
-    match (&digits[zeros..], digits) {
-        (_, []) => Err(CmdError::InvalidCursor),
-        ([], _) => Ok(0),
-        (number, _) => parse_u64(number).ok_or(CmdError::InvalidCursor),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cursors_may_have_leading_spaces_zeros_and_a_plus() {
-        for (arg, cursor) in [
-            ("0", 0),
-            ("00", 0),
-            (" 12", 12),
-            ("+7", 7),
-            ("007", 7),
-            ("18446744073709551615", u64::MAX),
-        ] {
-            assert_eq!(parse_cursor(arg.as_bytes()), Ok(cursor), "{arg}");
-        }
-        for arg in [
-            "",
-            " ",
-            "+",
-            "-1",
-            "1x",
-            "0x0",
-            "18446744073709551616",
-            "1 ",
-            "++1",
-        ] {
-            assert_eq!(
-                parse_cursor(arg.as_bytes()),
-                Err(CmdError::InvalidCursor),
-                "{arg}"
-            );
-        }
-    }
 }

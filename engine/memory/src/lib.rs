@@ -89,7 +89,5 @@ pub use record::{Body, InnerSummary, NewBody, Stub};
 pub use slab::EntryId;
 pub use splice::Splice;
 pub use store::{Draw, Due, DueInside, EntryMut, Lookup, Store, VacantEntry};
-pub use table::{
-    AccessBits, Among, NewKeys, ObjectWalk, Prefetched, StoreStats, Table, reverse_scan_prefix,
-};
+pub use table::{AccessBits, Among, NewKeys, ObjectWalk, Prefetched, StoreStats, Table};
 pub use templates::{TEMPLATE_TAG, TemplateHead, TemplateId, Templates};

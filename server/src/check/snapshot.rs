@@ -156,6 +156,7 @@ pub(crate) fn read_options(batch: usize) -> ReadOptions {
             &ElementHasher::new(seed),
             known_types(),
         ),
+        adopts_seed: false,
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch,
@@ -271,7 +272,7 @@ impl Counter {
                 self.leave_database();
                 self.db = db;
             }
-            Event::Resize { .. } | Event::Progress => {}
+            Event::Seed(_) | Event::Resize { .. } | Event::Progress => {}
             Event::End(checksum) => {
                 self.snapshot.checksum = Some(checksum);
                 return true;

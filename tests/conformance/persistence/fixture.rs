@@ -172,7 +172,7 @@ impl<P: TestFolder> Fixture<P> {
         let Some(log) = self.backend.log() else {
             return Ok(());
         };
-        let begun = log.begin(FEED_BEGIN, start, &empty_snapshot(self.now));
+        let begun = log.begin(FEED_BEGIN, start, &empty_snapshot(self.now, None));
         self.has_begun = begun.is_ok();
         begun
     }
@@ -442,7 +442,7 @@ impl<P: TestFolder> Fixture<P> {
                 found.end = AofEnd::default();
                 preamble = whole(Format::Rdb, found.number).len();
                 if !bytes.starts_with(&whole(Format::Rdb, found.number)) {
-                    preamble = empty_snapshot(self.now).len();
+                    preamble = empty_snapshot(self.now, None).len();
                 }
                 // Commands or annotations may follow the snapshot in the same file.
                 if !matches!(bytes.get(preamble), Some(b'*' | b'#')) {

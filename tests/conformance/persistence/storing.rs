@@ -62,6 +62,7 @@ pub(super) fn a_log_begins_with_an_empty_base<P: TestFolder>(fixture: &mut Fixtu
     let keyspace = Keyspace::new(1, 1, Rc::new(HeapPages));
     let read_options = ReadOptions {
         limits: Limits::of(&Encodings::default(), keyspace.hasher()),
+        adopts_seed: false,
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch: 1,

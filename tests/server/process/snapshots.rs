@@ -108,6 +108,7 @@ fn load(file: &[u8]) -> Result<Keyspace> {
     let mut keyspace = Keyspace::new(16, 3, Rc::new(HeapPages));
     let read_options = ReadOptions {
         limits: Limits::of(&Encodings::default(), keyspace.hasher()),
+        adopts_seed: false,
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch: 16,

@@ -25,6 +25,7 @@ mod published_messages;
 mod real_cuts;
 mod replies;
 mod role_changes;
+mod scans;
 mod shard;
 mod snapshots;
 mod tiering;

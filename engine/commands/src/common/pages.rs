@@ -1,8 +1,8 @@
 //! Which pages of a hash, a set or a sorted set the commands need.
 
 use dovetail_base::number::{parse_i64, parse_u64};
+use dovetail_command::cursor::Cursor;
 use dovetail_command::options::{is, parse_positive};
-use dovetail_command::scan::Cursor;
 use dovetail_dataset::keyspace::cold::{FrozenElements, page_in_if_few};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::draw::Draw;
@@ -102,11 +102,11 @@ pub(crate) fn scanned(args: &Args<'_>, _: usize, value: &mut Value, from: &mut d
     let counts = options.filter(|(name, _)| is(name, "count"));
     let count = counts.filter_map(|(_, count)| parse_u64(count)).max();
     let count = count.unwrap_or(SCAN_COUNT);
-    match (value, Cursor::position_in(args.get(2))) {
-        (Value::Hash(table) | Value::Set(table), Some(position)) => {
+    match (value, Cursor::read(args.get(2)).map(Cursor::position)) {
+        (Value::Hash(table) | Value::Set(table), Ok(position)) => {
             table.page_in_scan(position, count, from)
         }
-        (Value::Zset(zset), Some(position)) => zset.page_in_scan(position, count, from),
+        (Value::Zset(zset), Ok(position)) => zset.page_in_scan(position, count, from),
         _ => {}
     }
 }

@@ -4,10 +4,11 @@ use super::{hash_of, row};
 use crate::common::pages;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::cursor::Cursor;
 use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
-use dovetail_command::scan::{Cursor, ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
+use dovetail_command::scan::{ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
 use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::pieces::Element;
@@ -39,7 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = Cursor::read(args.get(2), ctx.keyspace)?;
+    let cursor = Cursor::read(args.get(2))?;
     let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let hash = hash_of(entry)?;
@@ -62,19 +63,23 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // `walk` calls its closure for one slot after the other, until COUNT fields were seen. A
         // `Live` hash is a view that hides the expired fields.
         let next = match hash {
-            HashRef::Small(_) | HashRef::Shared(_) => {
+            HashRef::Large(table) => {
+                options.walk(cursor, table.hasher(), 1, |position, seen| {
+                    table.scan(position, &mut |field, value| {
+                        *seen += 1;
+                        write_if_matching(Item::Bytes(field), Item::Bytes(value));
+                    })
+                })?
+            }
+            HashRef::Live(view) if let Some(hasher) = view.hasher() => {
+                options.walk(cursor, hasher, 1, |position, seen| {
+                    view.scan(position, seen, &mut write_if_matching)
+                })?
+            }
+            _ => {
                 hash.for_each(write_if_matching);
                 0
             }
-            HashRef::Large(table) => options.walk(cursor, 1, |position, seen| {
-                table.scan(position, &mut |field, value| {
-                    *seen += 1;
-                    write_if_matching(Item::Bytes(field), Item::Bytes(value));
-                })
-            })?,
-            HashRef::Live(view) => options.walk(cursor, 1, |position, seen| {
-                view.scan(position, seen, &mut write_if_matching)
-            })?,
         };
         debug_assert!(
             options.names_only || written % 2 == 0,

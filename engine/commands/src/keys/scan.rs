@@ -2,14 +2,14 @@
 
 use super::row;
 use dovetail_base::glob::{CaseFold, is_pattern};
+use dovetail_command::cursor::Cursor;
 use dovetail_command::options::is;
 use dovetail_command::rows::SPECIAL;
-use dovetail_command::scan::{Cursor, NameFilter, ScanCommand, ScanOptions, reply_scan};
+use dovetail_command::scan::{NameFilter, ScanCommand, ScanOptions, reply_scan};
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::{Kind, kind_of, type_name_of};
-use dovetail_memory::reverse_scan_prefix;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -128,7 +128,7 @@ fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 /// Replies: the next cursor, "0" at the end, and an array of keys. A key that exists during the whole
 /// scan is returned at least once.
 fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = Cursor::read(args.get(1), ctx.keyspace)?;
+    let cursor = Cursor::read(args.get(1))?;
     let options = ScanOptions::read(args, 2, ScanCommand::Keys)?;
     let budget = ctx.budget(args);
     let filter = options.filter(&budget);
@@ -136,17 +136,21 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
     let start = ctx.reply.position();
     let mut written = 0;
-    let cursor = options.walk(cursor, STEPS_MIN, |position, seen| {
-        let next = db.scan(reverse_scan_prefix(position), &mut |entry| {
-            *seen += 1;
-            let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
-            if is_wanted && is_of_kind(entry, options.kind) {
-                ctx.reply.bulk(entry.key());
-                written += 1;
-            }
-        });
-        reverse_scan_prefix(next)
-    })?;
+    let cursor = options.walk(
+        cursor,
+        ctx.keyspace.hasher(),
+        STEPS_MIN,
+        |position, seen| {
+            db.scan(position, &mut |entry| {
+                *seen += 1;
+                let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
+                if is_wanted && is_of_kind(entry, options.kind) {
+                    ctx.reply.bulk(entry.key());
+                    written += 1;
+                }
+            })
+        },
+    )?;
 
     filter.finish()?;
     reply_scan(&mut ctx.reply, start, cursor, written);

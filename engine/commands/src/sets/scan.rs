@@ -6,10 +6,11 @@ use dovetail_base::rng::Rng;
 use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
 };
+use dovetail_command::cursor::Cursor;
 use dovetail_command::paged::{self, Repetition, Replied};
 use dovetail_command::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_command::sample::SampleRequest;
-use dovetail_command::scan::{Cursor, ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
+use dovetail_command::scan::{ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::draw::Draw;
@@ -51,7 +52,7 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: the next cursor, "0" at the end, and an array of members. A set in a compact form is
 /// returned in one call.
 fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = Cursor::read(args.get(2), ctx.keyspace)?;
+    let cursor = Cursor::read(args.get(2))?;
     let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let set = set_of(entry)?;
@@ -70,15 +71,17 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // `walk` calls its closure for one slot after the other, until COUNT members were seen. A
         // `Live` set is a view that hides the expired members.
         let next = match set {
-            SetRef::Large(table) => options.walk(cursor, 1, |position, seen| {
+            SetRef::Large(table) => options.walk(cursor, table.hasher(), 1, |position, seen| {
                 table.scan(position, &mut |member, _| {
                     *seen += 1;
                     write_if_matching(Item::Bytes(member));
                 })
             })?,
-            SetRef::Live(view) => options.walk(cursor, 1, |position, seen| {
-                view.scan(position, seen, &mut |member, _| write_if_matching(member))
-            })?,
+            SetRef::Live(view) if let Some(hasher) = view.hasher() => {
+                options.walk(cursor, hasher, 1, |position, seen| {
+                    view.scan(position, seen, &mut |member, _| write_if_matching(member))
+                })?
+            }
             _ => {
                 set.visit(|member| {
                     write_if_matching(member);

@@ -6,10 +6,11 @@ use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::cursor::Cursor;
 use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
-use dovetail_command::scan::{Cursor, ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
+use dovetail_command::scan::{ScanCommand, ScanOptions, reply_empty_scan, reply_scan};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::pieces::Element;
@@ -118,7 +119,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut visit: impl FnMut
 /// Replies: the next cursor, "0" at the end, and an array of members, each followed by its score unless
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let cursor = Cursor::read(args.get(2), ctx.keyspace)?;
+    let cursor = Cursor::read(args.get(2))?;
     let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let zset = zset_of(entry)?;
@@ -137,24 +138,27 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             !options.names_only
         };
 
-        let next = if let ZsetRef::Small(pairs) = zset {
-            for (member, score) in pairs.texts() {
-                if write_if_matching(reply, member) {
-                    reply_item(reply, score);
-                }
-            }
-            0
-        } else {
-            // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
-            options.walk(cursor, 1, |position, seen| {
-                zset.scan(position, &mut |member, score| {
-                    *seen += 1;
+        let next = match zset {
+            ZsetRef::Small(pairs) => {
+                for (member, score) in pairs.texts() {
                     if write_if_matching(reply, member) {
-                        // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
-                        reply.bulk(DoubleText::long(score).as_bytes());
+                        reply_item(reply, score);
                     }
-                })
-            })?
+                }
+                0
+            }
+            // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
+            ZsetRef::Large(large) => {
+                options.walk(cursor, large.hasher(), 1, |position, seen| {
+                    zset.scan(position, &mut |member, score| {
+                        *seen += 1;
+                        if write_if_matching(reply, member) {
+                            // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
+                            reply.bulk(DoubleText::long(score).as_bytes());
+                        }
+                    })
+                })?
+            }
         };
 
         // Fails if matching the pattern has exceeded the command's work budget.

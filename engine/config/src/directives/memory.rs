@@ -134,10 +134,9 @@ group! {
         Ignored("the build decides this, and the default build for Linux with glibc has such a thread");
 
         /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so a
-        /// SCAN continues after a failover instead of starting over. Keep it secret, because an attacker who
-        /// knows it can choose keys that slow the server down. If empty, the server picks a random seed at each
-        /// start. With tiering, however, a start from a checkpoint keeps the previous seed. To replace a leaked
-        /// seed in that case, set a new one once.
+        /// SCAN can move between them. If empty, the server takes the seed of the snapshot that it loads, from
+        /// disk or from its primary, and otherwise a random one. Keep it secret, because an attacker who
+        /// knows it can choose keys that slow the server down. Set it to replace a seed that has leaked with a snapshot.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
 

@@ -527,7 +527,7 @@ impl PersistenceState {
         );
         let entry = selected(self.backends, config);
         let mut next = Store::open(entry, &self.disk, config, self.pid);
-        next.begin(now, offset, AofStart::Live)?;
+        next.begin(now, offset, AofStart::Live, None)?;
         Ok(next)
     }
 

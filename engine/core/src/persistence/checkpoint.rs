@@ -133,6 +133,7 @@ pub(super) fn index_reader(
 ) -> IndexReader<FileSource> {
     let options = ReadOptions {
         limits,
+        adopts_seed: false,
         verify: VerifyChecksum::No,
         versions: config.persistence.rdb_version_check,
         batch: 1,

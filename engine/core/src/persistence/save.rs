@@ -138,6 +138,7 @@ impl SaveContext<'_> {
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,
             origin: None,
+            seed: self.keyspace.seed_to_store(self.config),
             mark: None,
             cold: None,
             key_names: if self.config.logging.hide_user_data_from_log {

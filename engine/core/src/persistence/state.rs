@@ -25,6 +25,7 @@ use super::{aof_position, backend};
 use crate::replication::StreamPosition;
 use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
 use dovetail_seam::counters::Counters;
@@ -529,15 +530,17 @@ impl PersistenceState {
         now: Now,
         offset: u64,
         begin: AofStart,
-        changes: u64,
+        keyspace: &Keyspace,
+        config: &Config,
     ) -> PersistResult<()> {
         debug_assert!(
             !self.is_loading(),
             "the log would begin before the dataset is complete"
         );
-        self.store.begin(now, offset, begin)?;
+        self.store
+            .begin(now, offset, begin, keyspace.seed_to_store(config))?;
         self.backend.on_loaded();
-        self.mark_saved(changes);
+        self.mark_saved(keyspace.change_count());
         self.snapshots.last_good_unix_secs = now.unix_secs();
         self.update_progress(now);
         Ok(())

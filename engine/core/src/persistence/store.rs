@@ -130,10 +130,16 @@ impl Store {
         backend.keep_ignored(suffix)
     }
 
-    /// Puts the backend to use, for all changes from `offset` on.
-    pub(super) fn begin(&mut self, now: Now, offset: u64, start: AofStart) -> PersistResult<()> {
+    /// Puts the backend to use, for all changes from `offset` on. If it begins with an empty base file, that file has `seed`.
+    pub(super) fn begin(
+        &mut self,
+        now: Now,
+        offset: u64,
+        start: AofStart,
+        seed: Option<u64>,
+    ) -> PersistResult<()> {
         if let Some(log) = self.log() {
-            log.begin(offset, start, &rdb::empty_snapshot(now))?;
+            log.begin(offset, start, &rdb::empty_snapshot(now, seed))?;
         }
 
         // While the server runs, a temporary file may belong to its own child.

@@ -17,7 +17,8 @@ use dovetail_dataset::keyspace::cold::{
 };
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
-    BlockPosition, Format as RdbFormat, ListpackForm, ModuleBlock, Sink, WriteOptions, Writer,
+    BlockPosition, Format as RdbFormat, ListpackForm, ModuleBlock, SEED_FIELD, Sink, WriteOptions,
+    Writer,
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
@@ -63,6 +64,8 @@ pub(super) struct SnapshotOptions {
     pub(super) is_emptied: bool,
     /// The version of the Redis whose commands follow this snapshot, if it is that of a replica.
     pub(super) origin: Option<(u64, u64)>,
+    /// The hash seed, if it may be stored.
+    pub(super) seed: Option<u64>,
     /// How the file relates to the other copy of the dataset in its directory.
     pub(super) mark: Option<Mark>,
     /// The format of an RDB file. What it cannot store is left out.
@@ -407,6 +410,7 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
     // The search for the mark ends at `aof-base`.
     fields.extend(options.mark.map(|mark| (MARK_FIELD, mark.to_string())));
     fields.push(("aof-base", is_base.to_string()));
+    fields.extend(options.seed.map(|seed| (SEED_FIELD, seed.to_string())));
 
     if let Some(position) = &options.position {
         fields.push(("repl-stream-db", position.db.0.to_string()));

@@ -462,7 +462,7 @@ fn attach_cold_store(
     if let Some(seed) = hash_seed
         && config.memory.hash_seed.is_empty()
     {
-        keyspace.set_hash_seed(seed);
+        keyspace.adopt_seed(seed);
     }
     let limits = keyspace.limits(&config.encodings);
     let min_bytes = config.tiered.min_value_size as usize;

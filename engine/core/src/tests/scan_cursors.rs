@@ -1,4 +1,4 @@
-//! A scan that continues on another server, as after a restart or a failover.
+//! A scan that continues on a server with another hash seed.
 
 use super::Rig;
 use crate::EngineOptions;
@@ -29,9 +29,9 @@ fn server(seed: u64) -> (Rig, usize) {
 fn page(
     (rig, client): &mut (Rig, usize),
     scan: &str,
-    cursor: u64,
+    cursor: i32,
     found: &mut BTreeSet<String>,
-) -> Result<u64, String> {
+) -> Result<i32, String> {
     let reply = rig.run(*client, &[&format!("{scan} {cursor} COUNT 50")]);
     if reply.starts_with('-') {
         return Err(reply);
@@ -39,9 +39,7 @@ fn page(
     let names = reply.lines().filter(|line| line.starts_with("name"));
     found.extend(names.map(str::to_owned));
 
-    let next: u64 = reply.lines().nth(2).unwrap().parse().unwrap();
-    assert!(next < 10_u64.pow(14), "Lua would print {next} rounded");
-    Ok(next)
+    Ok(reply.lines().nth(2).unwrap().parse().unwrap())
 }
 
 #[test]
@@ -73,5 +71,14 @@ fn a_scan_that_alternates_between_servers_gets_an_error() {
             error.starts_with("-ERR invalid cursor: it comes from another server."),
             "{scan}: {error}"
         );
+    }
+}
+
+/// Benchmarks send such cursors, and so does a client that has begun its scan on Redis.
+#[test]
+fn a_small_number_is_never_refused() {
+    let mut server = server(1);
+    for cursor in (0..30).flat_map(|bits| [1 << bits, (2 << bits) - 1]) {
+        page(&mut server, "SCAN", cursor, &mut BTreeSet::new()).unwrap();
     }
 }

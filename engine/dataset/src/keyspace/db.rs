@@ -860,6 +860,7 @@ impl Db {
         self.store.set_change_hook(None);
         other.store.set_change_hook(None);
         std::mem::swap(&mut self.store, &mut other.store);
+        std::mem::swap(&mut self.hasher, &mut other.hasher);
         std::mem::swap(&mut self.ttl_mean_ms, &mut other.ttl_mean_ms);
         std::mem::swap(&mut self.evictor, &mut other.evictor);
         std::mem::swap(&mut self.touch, &mut other.touch);

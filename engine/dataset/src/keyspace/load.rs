@@ -10,7 +10,7 @@ use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
 use crate::value::{TAG_MODULE, TAG_STREAM, tag_fits};
 use dovetail_base::DbIndex;
-use dovetail_config::Encodings;
+use dovetail_config::{Config, Encodings};
 use dovetail_memory::Lookup;
 use std::rc::Rc;
 
@@ -86,14 +86,55 @@ impl Keyspace {
         self.common.modules.borrow_mut().types = types;
     }
 
-    /// Hashes keys with `seed` from now on. Call it before the keyspace is configured or used.
-    pub fn set_hash_seed(&mut self, seed: u64) {
-        self.hasher = KeyHasher::new(seed, self.hasher.knows_slots());
-        for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
-            debug_assert!(db.is_empty(), "the keys would be lost");
-            let (pages, common) = (Rc::clone(&self.pages), Rc::clone(&self.common));
-            *db = Db::new(index, pages, self.hasher.clone(), common);
+    /// The hash seed for a snapshot. `None` if it comes from `hash-seed`, which is a secret of the configuration.
+    #[must_use]
+    pub fn seed_to_store(&self, config: &Config) -> Option<u64> {
+        let is_configured = !config.memory.hash_seed.is_empty();
+        (!is_configured).then(|| self.hasher().seed())
+    }
+
+    /// Hashes the dataset that is about to be loaded with `seed`, so that scans have the same order as on the server that has
+    /// saved it. If that dataset has keys already, it keeps its seed, by which they were placed. So it does while the
+    /// journal holds hashes.
+    pub fn adopt_seed(&mut self, seed: u64) {
+        if self.journal().is_some() {
+            return;
         }
+        let is_beside = !self.async_load.is_empty();
+        let dbs = if is_beside {
+            &mut self.async_load
+        } else {
+            &mut self.dbs
+        };
+        if dbs.total().has_keys {
+            return;
+        }
+
+        let hasher = KeyHasher::new(seed, self.hasher.knows_slots());
+        for db in dbs {
+            db.hasher = hasher.clone();
+        }
+        self.follow_hasher_of_dbs();
+    }
+
+    /// Makes lookups and new collections use the hasher of the databases that are served.
+    fn follow_hasher_of_dbs(&mut self) {
+        self.hasher = self.dbs[0].hasher.clone();
+        if let Some(tier) = &self.tier {
+            tier.set_hasher(self.hasher.for_elements());
+        }
+    }
+
+    /// Like [`Self::key`], for the dataset that is being loaded, which may have another seed than the one that is served.
+    #[must_use]
+    pub fn loaded_key<'a>(&self, bytes: &'a [u8]) -> Key<'a> {
+        Key::new(bytes, self.load_hasher())
+    }
+
+    fn load_hasher(&self) -> &KeyHasher {
+        self.async_load
+            .first()
+            .map_or(&self.hasher, |db| &db.hasher)
     }
 
     /// The module types of the values that were stored since the last [`Self::flush_all`], even if their keys have
@@ -148,7 +189,7 @@ impl Keyspace {
         batch: &mut Batch,
         expired: Expired,
     ) -> Result<LoadCounts, Duplicate> {
-        let hasher = self.hasher.clone();
+        let hasher = self.load_hasher().clone();
         let now_ms = self.last_past_ms();
         let common = Rc::clone(&self.common);
         let db = self.load_target(db);
@@ -258,6 +299,7 @@ impl Keyspace {
             self.dbs[index].swap_contents(&mut old);
             self.discard_contents(old);
         }
+        self.follow_hasher_of_dbs();
         self.eviction.has_unregistered_keys = true;
         self.common.compression.note_new_dataset();
         self.update_expired_elements();

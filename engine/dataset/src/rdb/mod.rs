@@ -57,6 +57,8 @@ const CHECKPOINT_FORMAT: Format = Format::Redis812;
 
 /// The names of the auxiliary fields with the caches of modules begin with this. Other servers skip the fields.
 pub const CACHE_FIELD_PREFIX: &[u8] = b"cache:";
+/// The name of the auxiliary field with the hash seed of the writer, from which the order of its scans follows.
+pub const SEED_FIELD: &str = "scan-seed";
 /// The name of the auxiliary field that precedes a stream and holds the ids of its idempotent XADDs. Other servers
 /// skip the field, because they do not know it.
 const PRODUCERS_FIELD: &[u8] = b"stream-idmp";

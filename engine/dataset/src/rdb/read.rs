@@ -42,6 +42,8 @@ pub enum VerifyChecksum {
 pub struct ReadOptions {
     /// The sizes up to which values get a compact encoding.
     pub limits: Limits,
+    /// Whether collections get the hash seed of the snapshot, if it has one, in place of the one in `limits`.
+    pub adopts_seed: bool,
     /// Whether the reader verifies the checksum.
     pub verify: VerifyChecksum,
     /// Whether the reader refuses versions that are newer than this server.
@@ -80,6 +82,8 @@ pub enum Event<'r> {
         /// The value of the field.
         value: &'r [u8],
     },
+    /// The hash seed of the server that wrote the snapshot. Only with [`ReadOptions::adopts_seed`].
+    Seed(u64),
     /// The source of a library of functions.
     Function(&'r [u8]),
     /// Data that a module has written beside the keys. Empty blocks are skipped.

@@ -18,8 +18,8 @@ pub(super) use stream::{idle_consumers, producers_to_save};
 
 use super::read::Usage;
 use super::{
-    BlockPosition, CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, Format, ListpackForm, ModuleBlock, Target,
-    opcodes,
+    BlockPosition, CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, Format, ListpackForm, ModuleBlock,
+    SEED_FIELD, Target, opcodes,
 };
 use crate::value::Value;
 use crate::value::expiring::Expired;
@@ -472,9 +472,9 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// Builds an RDB file without keys, for use as the base file of the append-only log.
+/// Builds an RDB file without keys, for use as the base file of the append-only log. `seed` goes into [`SEED_FIELD`].
 #[must_use]
-pub fn empty_snapshot(now: Now) -> Vec<u8> {
+pub fn empty_snapshot(now: Now, seed: Option<u64>) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(Compression::Off));
     let Ok(()) = writer.begin();
     let bits = usize::BITS.to_string();
@@ -486,6 +486,9 @@ pub fn empty_snapshot(now: Now) -> Vec<u8> {
         ("aof-base", "1"),
     ] {
         let Ok(()) = writer.aux(name.as_bytes(), value.as_bytes());
+    }
+    if let Some(seed) = seed {
+        let Ok(()) = writer.aux(SEED_FIELD.as_bytes(), seed.to_string().as_bytes());
     }
     let Ok((bytes, _)) = writer.finish();
     bytes

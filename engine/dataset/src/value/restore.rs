@@ -89,6 +89,13 @@ impl Limits {
             modules,
         }
     }
+
+    /// Replaces the hasher for new hashes, sets and sorted sets.
+    pub(crate) fn set_hasher(&mut self, hasher: &ElementHasher) {
+        self.hash.hasher = hasher.clone();
+        self.set.hasher = hasher.clone();
+        self.zset.hasher = hasher.clone();
+    }
 }
 
 /// Why data is not a valid value.

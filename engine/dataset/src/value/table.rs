@@ -199,6 +199,12 @@ impl Table {
         self.fields.remove(self.hasher.hash_one(field), field)
     }
 
+    /// The hasher, which decides the order of a scan.
+    #[must_use]
+    pub const fn hasher(&self) -> &ElementHasher {
+        &self.hasher
+    }
+
     /// Visits the fields of one scan step with their values. Returns the next cursor, 0 at the end. A field
     /// that exists during the whole scan is visited at least once.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&[u8], &[u8])) -> u64 {

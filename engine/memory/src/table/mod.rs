@@ -35,7 +35,6 @@ pub use locate::{Among, Prefetched};
 use marking::Marking;
 pub use marking::{AccessBits, NewKeys};
 pub use objects::ObjectWalk;
-pub use scan::reverse_scan_prefix;
 
 /// Whether a change has made a record movable, or has ended that.
 #[derive(Clone, Copy)]

@@ -4,7 +4,7 @@
 //! end) and a home bucket in it. All entries before the range have been visited, and those of the range that
 //! have an earlier home bucket. Splits and merges move entries between segments, but never change the prefix
 //! or home bucket of an entry. So the scan visits every entry that exists from the first call to the last.
-//! Units: a cursor is less than 2^39, and 0 is both start and end.
+//! Units: a cursor has seven bits more than the depth of the directory, and 0 is both start and end.
 
 use super::Table;
 use crate::entry_ref::EntryRef;
@@ -12,9 +12,10 @@ use crate::hash::{HOME_BUCKETS, PREFIX_BITS, PREFIX_END, Probe, index, low_u32, 
 use crate::prefetch::line;
 use crate::radix_queue::Locator;
 use crate::segment::{BUCKET_SLOTS, BUCKETS, SLOTS, Segment, SlotPos};
+use std::ops::Range;
 
-const DEPTH_SHIFT: u32 = 6;
-const PREFIX_SHIFT: u32 = 11;
+/// The low bits of a cursor, which have the home bucket.
+const BUCKET_BITS: u32 = 6;
 /// The largest number of items with the same home bucket: they fill it, the next bucket and the stash.
 const HOME_ITEMS_MAX: usize = BUCKET_SLOTS * (2 + BUCKETS - HOME_BUCKETS);
 /// How many random slots `sample` tries. If all are empty, it searches forwards for a used slot.
@@ -22,12 +23,47 @@ const DRAWS: u64 = 64;
 /// `sample_movable` prefetches this many records ahead.
 const RECORDS_AHEAD: usize = 12;
 
-/// Converts a cursor of [`Table::scan`] to a number that grows with the size of the table, and back. A small table uses only
-/// the high bits of the prefix, so this reverses them.
-#[must_use]
-pub const fn reverse_scan_prefix(cursor: u64) -> u64 {
-    let prefix = (cursor >> PREFIX_SHIFT).reverse_bits() >> (u64::BITS - PREFIX_BITS);
-    (prefix << PREFIX_SHIFT) | (cursor % (1 << PREFIX_SHIFT))
+/// An aligned range of hash prefixes, as a node of a binary tree: a leading 1, and then the bits that the prefixes share.
+#[derive(Clone, Copy, Debug)]
+struct PrefixRange(u32);
+
+impl PrefixRange {
+    const ALL: Self = Self(1);
+
+    /// The range and the home bucket that `cursor` names.
+    fn of_cursor(cursor: u64) -> (Self, usize) {
+        let node = low_u32(cursor >> BUCKET_BITS) % (2 * PREFIX_END);
+        let bucket = index(cursor % (1 << BUCKET_BITS));
+        if node == 0 || bucket >= HOME_BUCKETS {
+            return (Self::ALL, 0);
+        }
+        (Self(node), bucket)
+    }
+
+    fn cursor(self, bucket: usize) -> u64 {
+        u64::from(self.0) << BUCKET_BITS | bucket as u64
+    }
+
+    const fn depth(self) -> u32 {
+        self.0.ilog2()
+    }
+
+    const fn prefixes(self) -> Range<u32> {
+        let free_bits = PREFIX_BITS - self.depth();
+        let start = (self.0 << free_bits) % PREFIX_END;
+        start..start + (1 << free_bits)
+    }
+
+    /// The first part of the range that has at least `depth`.
+    const fn narrowed(self, depth: u32) -> Self {
+        Self(self.0 << depth.saturating_sub(self.depth()))
+    }
+
+    /// The widest range that begins where this one ends; `None` after the last.
+    fn next(self) -> Option<Self> {
+        let node = self.0 + 1;
+        (!node.is_power_of_two()).then(|| Self(node >> node.trailing_zeros()))
+    }
 }
 
 impl<T> Table<T> {
@@ -62,30 +98,21 @@ impl<T> Table<T> {
     /// is in the store from the first call to the last is visited at least once. An entry can be visited
     /// again if segments are merged or split meanwhile.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(EntryRef<'_, T>)) -> u64 {
-        // The cursor has three fields, from the top: a hash prefix, the depth of its segment, and
-        // the next home bucket.
-        let start = low_u32(cursor >> PREFIX_SHIFT) % PREFIX_END;
-        let mut bucket = index(cursor % (1 << DEPTH_SHIFT));
-        let mut depth = low_u32(cursor >> DEPTH_SHIFT) % (1 << (PREFIX_SHIFT - DEPTH_SHIFT));
-        if bucket == 0 || bucket >= HOME_BUCKETS {
-            bucket = 0;
-            depth = 0;
-        }
-        let Some((segment, _)) = self.directory.at(start) else {
+        let (range, bucket) = PrefixRange::of_cursor(cursor);
+        let Some((segment, _)) = self.directory.at(range.prefixes().start) else {
             return 0;
         };
-        // The cursor's range of prefixes must lie in one segment. If the segment was split since the last call, the scan
-        // continues in the first half, and later scans the second half from bucket 0. After a merge, the range can
-        // start anywhere in the segment.
-        let depth = depth.min(PREFIX_BITS).max(segment.depth());
-        let size = 1 << (PREFIX_BITS - depth);
-        let end = (start | (size - 1)) + 1;
-        let is_whole = depth == segment.depth() && end - start == size;
+
+        // The range must lie in one segment. If the segment was split since the last call, the scan continues in the first
+        // half, and later scans the second half from bucket 0. After a merge, the range is only a part of the segment.
+        let range = range.narrowed(segment.depth());
+        let is_whole = range.depth() == segment.depth();
+        let prefixes = range.prefixes();
 
         let mut positions = [SlotPos { bucket: 0, slot: 0 }; HOME_ITEMS_MAX];
         let mut count = 0;
         segment.each_of_home(bucket, |pos| {
-            if is_whole || (start..end).contains(&segment.prefix(pos)) {
+            if is_whole || prefixes.contains(&segment.prefix(pos)) {
                 self.prefetch_at(segment, pos);
                 positions[count] = pos;
                 count += 1;
@@ -96,10 +123,9 @@ impl<T> Table<T> {
         }
 
         if bucket + 1 < HOME_BUCKETS {
-            let depth = u64::from(depth) << DEPTH_SHIFT;
-            return u64::from(start) << PREFIX_SHIFT | depth | (bucket as u64 + 1);
+            return range.cursor(bucket + 1);
         }
-        u64::from(end % PREFIX_END) << PREFIX_SHIFT
+        range.next().map_or(0, |next| next.cursor(0))
     }
 
     /// A random entry, nearly uniformly distributed; `None` only if the store is empty. The same `random` gives the

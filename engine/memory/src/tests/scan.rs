@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::{Counted, CountedPages, hash, key, mixed, new_store, put, remove};
 use crate::{EntryRef, NewBody, Store};
 
-const CURSOR_END: u64 = 1 << 53;
+const CURSOR_END: u64 = 1 << 35;
 
 fn number(entry: &EntryRef<'_, ()>) -> usize {
     match entry.body() {
@@ -112,6 +112,7 @@ fn scan_without_changes_visits_every_entry_once() {
             batch += 1;
         });
         assert!(batch <= 42, "one home bucket at a time");
+        assert!(cursor < 1 << 15, "2,048 times these keys must fit 26 bits");
         if cursor == 0 {
             break;
         }

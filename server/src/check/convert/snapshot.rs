@@ -189,7 +189,7 @@ impl<'r> Converter<'r> {
             Event::Select(db) => self.next_db = Some(db),
             Event::Resize { keys, with_ttl } => self.select(keys, with_ttl)?,
             Event::Keys(batch) => self.keys(batch)?,
-            Event::Progress | Event::End(_) => {}
+            Event::Seed(_) | Event::Progress | Event::End(_) => {}
         }
         Ok(())
     }

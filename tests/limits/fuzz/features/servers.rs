@@ -107,7 +107,8 @@ pub(super) struct Servers {
 impl Servers {
     pub(super) fn start(features: Features) -> Result<Self> {
         let primary = Node::new(&features.launch_with_aof()?)?;
-        let replica = Node::new(&features.launch()?)?;
+        // With the order of its primary, a replica would hide a propagated command whose result depends on that order.
+        let replica = Node::new(&features.launch()?.option("hash-seed", "replica"))?;
         let (primary, replica) = if features.cluster {
             let mut cluster = Cluster::of(vec![primary, replica], &Cluster::even_slots(1))?;
             cluster.replicate(1, 0)?;

@@ -58,6 +58,7 @@ impl Inspector {
     pub(super) fn new(disk: SharedDisk, limits: Limits, config: &Config) -> Self {
         let options = ReadOptions {
             limits,
+            adopts_seed: false,
             verify: VerifyChecksum::No,
             versions: config.persistence.rdb_version_check,
             batch: 1,

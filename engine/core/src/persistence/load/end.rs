@@ -59,7 +59,8 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         server.now,
         server.propagation.end_offset(),
         AofStart::Loaded(loading.end),
-        server.keyspace.change_count(),
+        &server.keyspace,
+        &server.config,
     );
     if let Err(error) = begun {
         fail_loading(&mut server.shutdown, &error.to_string());

@@ -603,6 +603,7 @@ fn rules(server: &ServerState) -> rdb::ReadOptions {
 
     rdb::ReadOptions {
         limits: server.keyspace.limits(&server.config.encodings),
+        adopts_seed: server.config.memory.hash_seed.is_empty(),
         verify: if verifies {
             server.persistence.verify_checksums
         } else {

@@ -136,6 +136,7 @@ pub(super) fn load_keys(
             Event::Aux { name, value } => {
                 load_aux_field(server, loading, name, value).map_err(located)?
             }
+            Event::Seed(seed) => server.keyspace.adopt_seed(seed),
             Event::Function(source) => {
                 let functions = loading.functions.as_mut();
                 let functions = functions.unwrap_or(&mut server.scripts.functions);
@@ -436,6 +437,7 @@ impl SnapshotCheck {
             }
             Event::Keys(batch) => self.note_keys(batch).map_err(|why| why.to_string())?,
             Event::Aux { .. }
+            | Event::Seed(_)
             | Event::ModuleBlock(_)
             | Event::Resize { .. }
             | Event::Progress

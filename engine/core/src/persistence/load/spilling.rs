@@ -59,7 +59,7 @@ impl Spilling {
             .keys_to_come
             .saturating_mul(name_bytes + COLD_KEY_BYTES);
         if server.ctx().excess_memory_after(to_come) > 0 {
-            let hashes = names.map(|name| (db, server.keyspace.key(name).hash));
+            let hashes = names.map(|name| (db, server.keyspace.loaded_key(name).hash));
             self.victims.extend(hashes);
         }
     }

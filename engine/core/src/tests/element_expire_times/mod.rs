@@ -93,6 +93,7 @@ fn load(rig: &mut Rig, bytes: &[u8]) {
     let keyspace = &mut rig.engine.server.keyspace;
     let options = ReadOptions {
         limits: Limits::of(encodings, keyspace.hasher()),
+        adopts_seed: false,
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch: 3,

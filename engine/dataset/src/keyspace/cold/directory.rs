@@ -440,7 +440,7 @@ impl TieredKeyspace<'_> {
             Value::Hash(table) | Value::Set(table) => tag_for(value.kind(), table.has_ttls()),
             _ => saved.tag,
         };
-        let (key, body) = (keyspace.key(saved.name), value.into_body());
+        let (key, body) = (keyspace.loaded_key(saved.name), value.into_body());
         keyspace
             .common
             .modules

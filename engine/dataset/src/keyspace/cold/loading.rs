@@ -290,7 +290,7 @@ impl TieredKeyspace<'_> {
             // Prefetch the buckets of a group of keys first, so that their cache misses overlap.
             while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
                 let key = ColdKey::unpack(&mut packed, types.len()).ok_or(ColdKeyError::Damaged)?;
-                let hash = keyspace.key(key.name).hash;
+                let hash = keyspace.loaded_key(key.name).hash;
                 keyspace.peek_db(db).prefetch_bucket(hash);
                 group.push((key, hash));
             }

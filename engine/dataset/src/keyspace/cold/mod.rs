@@ -71,6 +71,7 @@ pub use write_back::WriteBack;
 
 use self::bytes::Decoded;
 use super::{Entry, Keyspace};
+use crate::value::ElementHasher;
 use crate::value::Value;
 use crate::value::restore::Limits;
 use dovetail_base::Micros;
@@ -232,6 +233,11 @@ impl Tier {
         self.max_disk.set(config.tiered.max_disk);
         self.paging.borrow_mut().configure(&config.tiered);
         self.apply_limit();
+    }
+
+    /// Sets the hasher of the collections that are read back from the store.
+    pub(super) fn set_hasher(&self, hasher: &ElementHasher) {
+        self.limits.borrow_mut().set_hasher(hasher);
     }
 
     /// The store, for the calls that concern no single value. It must not be kept across another call of the tier.

@@ -14,10 +14,12 @@ use crate::rdb::values::{
     DecodeContext, Dialect, PartialValue, Progress, begin_value, read_string,
 };
 use crate::rdb::{ACTIVE_TIMES_FIELD, Format, Origin, PRODUCERS_FIELD, opcodes, value_types};
-use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC};
+use crate::rdb::{CHECKPOINT_FORMAT, CHECKPOINT_MAGIC, SEED_FIELD};
+use crate::value::ElementHasher;
 use crate::value::restore::{BuiltBody, BuiltValue, InvalidValue};
 use crate::value::stream::{Producers, Stream};
 use dovetail_base::crc64::Crc64;
+use dovetail_base::number::parse_u64;
 use dovetail_config::RdbVersionCheck;
 use std::ops::Range;
 
@@ -43,6 +45,7 @@ pub(in crate::rdb) struct Decoder {
     /// The RDB version; 0 until the header has been read.
     pub(super) version: u16,
     pub(super) accepts_checkpoint: bool,
+    adopts_seed: bool,
     verify: VerifyChecksum,
     versions: RdbVersionCheck,
     batch_max: usize,
@@ -71,6 +74,7 @@ impl Decoder {
             data: EventData::default(),
             version: 0,
             accepts_checkpoint: false,
+            adopts_seed: options.adopts_seed,
             verify: options.verify,
             versions: options.versions,
             batch_max: options.batch.max(1),
@@ -342,6 +346,13 @@ impl Decoder {
                 match data.name.as_slice() {
                     PRODUCERS_FIELD => self.producers = read_producers(&data.value)?,
                     ACTIVE_TIMES_FIELD => self.active_times = read_active_times(&data.value)?,
+                    name if name == SEED_FIELD.as_bytes() => {
+                        let seed = parse_u64(&data.value).filter(|_| self.adopts_seed);
+                        if let Some(seed) = seed {
+                            self.context.limits.set_hasher(&ElementHasher::new(seed));
+                        }
+                        return Ok(seed.map(|seed| EventKind::Other(Event::Seed(seed))));
+                    }
                     _ => return Ok(Some(EventKind::Aux)),
                 }
                 None

@@ -61,6 +61,7 @@ pub(super) fn limits() -> Limits {
 pub(super) fn options() -> ReadOptions {
     ReadOptions {
         limits: limits(),
+        adopts_seed: false,
         verify: VerifyChecksum::Yes,
         versions: RdbVersionCheck::Strict,
         batch: 3,

@@ -3,7 +3,7 @@
 use super::{Packed, Source};
 use crate::value::sampling::{self, Random, SelectionSampler};
 use crate::value::table::{DRAWS_PER_PASS, Table};
-use crate::value::{Item, item_of};
+use crate::value::{ElementHasher, Item, item_of};
 use dovetail_memory::listpack::{Encoded, Finder};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -125,6 +125,15 @@ impl<'a> LiveView<'a> {
                     }
                 }
             }
+        }
+    }
+
+    /// The hasher, which decides the order of a scan; `None` for a listpack.
+    #[must_use]
+    pub const fn hasher(self) -> Option<&'a ElementHasher> {
+        match self.source {
+            Source::Packed(..) => None,
+            Source::Table(table) => Some(table.hasher()),
         }
     }
 

@@ -33,8 +33,8 @@ const DIRECTORY_BYTES: usize = size_of::<(u64, HashRange)>() * 3 / 2 + Page::MEM
 const BUCKET_SHARE_BYTES: usize = 2;
 /// One call of a scan needs pages of about this many bytes at most, whatever its COUNT is.
 const SCAN_BYTES_MAX: usize = 1 << 20;
-/// The low bits of a position, which the cursor of a scan has no room for. Positions that differ only in them are scanned together.
-const SCAN_GRAIN: u64 = (1 << 32) - 1;
+/// The low bits of a position, for which a cursor that fits an `int` has no room. Positions that differ only in them are scanned together.
+const SCAN_GRAIN: u64 = u64::MAX >> 26;
 const IS_COLD: &str = "the page of this element is cold: the row of the command must name it";
 
 /// The positions whose elements have a page.

@@ -115,6 +115,12 @@ impl Zset {
         self.ranked.rev_iter_from(rank)
     }
 
+    /// The hasher, which decides the order of a scan.
+    #[must_use]
+    pub const fn hasher(&self) -> &ElementHasher {
+        &self.hasher
+    }
+
     /// Visits the members of one scan step. Returns the next cursor, 0 at the end. It stands still at a cold leaf.
     pub(super) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&[u8], f64)) -> u64 {
         if cursor != 0 && self.has_cold_pages() && self.is_cold_at(cursor) {
