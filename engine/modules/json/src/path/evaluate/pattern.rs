@@ -1,8 +1,11 @@
 //! Compiles and runs the regular expressions of filters, and counts the steps that this takes.
 //!
 //! The syntax is that of the crate `regex`, and the engine is its Pike VM, which is the quickest to compile. A search
-//! takes at most the length of the text times the size of the pattern, and this product is counted before it starts.
+//! takes at most the length of the text times the size of the pattern, and this product is counted before it starts. A
+//! pattern that is used much gets a lazy DFA, which pays that price only for the transitions that it has not seen before.
 
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{self, DFA};
 use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_syntax::ParserBuilder;
@@ -30,6 +33,12 @@ const CLASS_STEPS: usize = 1000;
 /// The steps for a large class that ignores case. The parser visits each of its characters.
 const FOLDED_CLASS_STEPS: usize = 100_000;
 
+/// A pattern gets a lazy DFA once its searches would take more steps than this.
+const DFA_AFTER_STEPS: usize = 50_000;
+
+/// The most bytes for the states of one lazy DFA. It forgets them all when they need more.
+const DFA_CACHE_BYTES: usize = 512 << 10;
+
 /// A function that counts steps, and fails if there are too many.
 type Spend<'s> = &'s mut dyn FnMut(usize) -> Result<(), Stop>;
 
@@ -52,6 +61,89 @@ struct Compiled {
     cache: Cache,
     /// The steps that a byte of text can take.
     steps_per_byte: usize,
+    dfa: LazyDfa,
+}
+
+enum LazyDfa {
+    /// It is not worth building yet. The searches so far have taken these steps.
+    Unbuilt(usize),
+    Built(Box<(DFA, dfa::Cache)>),
+    /// The pattern cannot have one.
+    Unsuitable,
+}
+
+impl Compiled {
+    fn is_match(&mut self, text: &[u8], spend: Spend<'_>) -> Result<bool, Stop> {
+        let worst_steps = (text.len() + 1).saturating_mul(self.steps_per_byte);
+        if let LazyDfa::Unbuilt(steps) = &mut self.dfa {
+            *steps = steps.saturating_add(worst_steps);
+            if *steps > DFA_AFTER_STEPS {
+                let automaton = self.engine.get_nfa();
+                spend(automaton.memory_usage() / 8)?;
+                let config = DFA::config()
+                    .cache_capacity(DFA_CACHE_BYTES)
+                    .unicode_word_boundary(true);
+                self.dfa = match DFA::builder()
+                    .configure(config)
+                    .build_from_nfa(automaton.clone())
+                {
+                    Ok(dfa) => {
+                        let cache = dfa.create_cache();
+                        LazyDfa::Built(Box::new((dfa, cache)))
+                    }
+                    Err(_) => LazyDfa::Unsuitable,
+                };
+            }
+        }
+
+        if let Some(is_match) = self.search_with_dfa(text, spend)? {
+            return Ok(is_match);
+        }
+        spend(worst_steps)?;
+        Ok(self.engine.is_match(&mut self.cache, text))
+    }
+
+    /// Returns `None` if there is no DFA, or it cannot decide, as for `\b` in a text beyond ASCII.
+    fn search_with_dfa(&mut self, text: &[u8], spend: Spend<'_>) -> Result<Option<bool>, Stop> {
+        let LazyDfa::Built(built) = &mut self.dfa else {
+            return Ok(None);
+        };
+        let (dfa, cache) = &mut **built;
+        // A DFA would also find an empty match between the bytes of one character.
+        if dfa.get_nfa().has_empty() && !text.is_ascii() {
+            return Ok(None);
+        }
+
+        let transition_steps = 50 + 2 * self.steps_per_byte;
+        spend(4 + text.len() / 2)?;
+        let Ok(mut state) = dfa.start_state_forward(cache, &Input::new(text)) else {
+            return Ok(None);
+        };
+        for &byte in text {
+            if state.is_tagged() {
+                break;
+            }
+            let known = dfa.next_state_untagged(cache, state, byte);
+            if !known.is_unknown() {
+                state = known;
+                continue;
+            }
+            spend(transition_steps)?;
+            let Ok(computed) = dfa.next_state(cache, state, byte) else {
+                return Ok(None);
+            };
+            state = computed;
+        }
+
+        // A tagged state ends the search: it is a match, a dead end, or the point at which the DFA gives up.
+        if !state.is_tagged() {
+            let Ok(last) = dfa.next_eoi_state(cache, state) else {
+                return Ok(None);
+            };
+            state = last;
+        }
+        Ok((!state.is_quit()).then(|| state.is_match()))
+    }
 }
 
 impl Patterns {
@@ -88,8 +180,7 @@ impl Patterns {
         let Some(compiled) = &mut self.kept[position].compiled else {
             return Ok(None);
         };
-        spend((text.len() + 1).saturating_mul(compiled.steps_per_byte))?;
-        Ok(Some(compiled.engine.is_match(&mut compiled.cache, text)))
+        compiled.is_match(text, spend).map(Some)
     }
 }
 
@@ -125,6 +216,7 @@ fn compile(
         cache: engine.create_cache(),
         engine,
         steps_per_byte: 4 + size_of_pattern(&tree),
+        dfa: LazyDfa::Unbuilt(0),
     }))
 }
 

@@ -175,8 +175,16 @@ fn a_filter_frees_its_values_after_each_test() {
 
 #[test]
 fn patterns_count_with_their_size() {
-    let document = Value::Array(vec![Value::String(vec![b'a'; 100_000])]);
-    assert_eq!(count(&document, "$[?search(@, 'a{1000}b')]"), Err(STEPS));
+    // In this text, nearly every byte leads to a new state of the automaton.
+    let digits: String = (0..10_000)
+        .map(|number| format!("{number:b}"))
+        .collect::<Vec<_>>()
+        .concat();
+    let document = Value::Array(vec![Value::String(digits.into_bytes())]);
+    assert_eq!(
+        count(&document, "$[?search(@, '1[01]{1000}b')]"),
+        Err(STEPS)
+    );
     let too_large = Err("uses a regular expression that is too large");
     assert_eq!(
         count(&document, "$[?search(@, '(a{1000}){1000}')]"),
@@ -189,4 +197,38 @@ fn patterns_count_with_their_size() {
         ),
         too_large
     );
+}
+
+#[test]
+fn an_ordinary_pattern_can_search_many_texts() {
+    let texts = [
+        "ann@example.com",
+        "no address",
+        "",
+        "d\u{e9}j\u{e0} vu",
+        "a laptop bag",
+        "LAPTOPS",
+    ];
+    let texts = texts.iter().cycle().take(6_000);
+    let document = Value::Array(
+        texts
+            .map(|text| Value::String(text.as_bytes().to_vec()))
+            .collect(),
+    );
+    for (pattern, matches) in [
+        ("^[a-z0-9._%+-]{1,64}@[a-z0-9.-]{1,255}$", 1_000),
+        (
+            "(?i)laptop|notebook|tablet|phone|monitor|keyboard|mouse|camera",
+            2_000,
+        ),
+        (r"\\b(laptop|vu)\\b", 2_000),
+        ("^[a-z ]*$", 3_000),
+        ("\u{e0} .u$", 1_000),
+    ] {
+        assert_eq!(
+            count(&document, &format!("$[?@ =~ '{pattern}']")),
+            Ok(matches),
+            "{pattern}"
+        );
+    }
 }
