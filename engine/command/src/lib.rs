@@ -44,7 +44,7 @@ pub use module::Module;
 pub use not_yet::is_not_yet_here;
 pub use options::Options;
 pub use propagation::Propagation;
-pub use server::Server;
+pub use server::{Author, Server};
 pub use spec::{Categories, CommandInfo, Flags, Group, KeyFlags, Keys, Spec};
 pub use table::{CommandId, CommandTable};
 pub use waiting::Waiting;

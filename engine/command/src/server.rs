@@ -6,10 +6,22 @@ use crate::paged::StreamedReply;
 use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
 use dovetail_base::{ConnId, Now};
+use dovetail_config::Config;
 use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::OwnedArgs;
 use std::rc::Rc;
+
+/// A server that may have written a replayed command. Some JSON paths have another meaning for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// Redis, in the version of [`Server::redis_of_snapshot`] if that is known.
+    Redis,
+    /// Dovetail up to commit `86fe5feca`, which propagated every path as it was sent.
+    Early,
+    /// A later Dovetail.
+    Dovetail,
+}
 
 /// The server, as a data command sees it in [`Ctx::server`](crate::Ctx::server). `dovetail_core` implements it.
 ///
@@ -73,6 +85,11 @@ pub trait Server {
     /// The major and minor version of Redis, if it has written the last snapshot that was loaded, and so probably the
     /// changes that are replayed after it.
     fn redis_of_snapshot(&self) -> Option<(u64, u64)>;
+    /// The servers that may have written the command that `conn` replays: at least one. This can read ahead in the AOF.
+    fn possible_authors(&mut self, conn: ConnId, config: &Config) -> Vec<Author>;
+    /// The author to assume for that command, whose result differs between `authors`. With `None`, loading stops
+    /// after the command, and asks the operator.
+    fn choose_author(&mut self, conn: ConnId, authors: &[Author]) -> Option<Author>;
     /// Whether persistence and replication let clients write now.
     fn accepts_writes(&self) -> bool;
     /// Whether CLIENT PAUSE, a failover or a shutdown holds back writes.

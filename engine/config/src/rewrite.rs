@@ -18,7 +18,8 @@ pub(super) struct Derived(BTreeSet<&'static str>);
 
 impl Default for Derived {
     fn default() -> Self {
-        Self(BTreeSet::from(["bind"]))
+        // Loading an AOF asks whether the operator has turned on the checksums.
+        Self(BTreeSet::from(["aof-checksum", "bind"]))
     }
 }
 

@@ -28,7 +28,7 @@ use dovetail_command::module::shards::{Shard, SlotSet};
 use dovetail_command::paged::StreamedReply;
 use dovetail_command::spec::Run;
 use dovetail_command::{
-    CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
+    Author, CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
 };
 use dovetail_dataset::keyspace::{Keyspace, Lane};
 use dovetail_dataset::rdb::VerifyChecksum;
@@ -306,6 +306,16 @@ impl Server for Subsystems<'_> {
 
     fn redis_of_snapshot(&self) -> Option<(u64, u64)> {
         self.persistence.redis_of_snapshot()
+    }
+
+    fn possible_authors(&mut self, conn: ConnId, config: &dovetail_config::Config) -> Vec<Author> {
+        let is_linearizable = self.replication.is_linearizable();
+        self.persistence
+            .possible_authors(conn, config, is_linearizable)
+    }
+
+    fn choose_author(&mut self, conn: ConnId, authors: &[Author]) -> Option<Author> {
+        self.persistence.choose_author(conn, authors)
     }
 
     fn accepts_writes(&self) -> bool {

@@ -7,6 +7,7 @@ mod arrays;
 mod changes;
 mod copies;
 mod json;
+mod json_replay;
 mod real_modules;
 mod replayed;
 mod representations;

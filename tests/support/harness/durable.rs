@@ -119,6 +119,24 @@ pub fn refused(launch: &Launch, dir: TempDir) -> Result<Refusal> {
     }
 }
 
+/// Runs the command that a refused start has printed for the server whose description contains `author`.
+///
+/// # Errors
+/// When it has printed none, or that command fails.
+pub fn name_author(refusal: &Refusal, author: &str) -> Result<()> {
+    let mut choices = refusal
+        .log
+        .split("For ")
+        .filter_map(|it| it.split_once(", run `"));
+    let choice = choices.find(|(server, _)| server.contains(author));
+    let (_, rest) =
+        choice.with_context(|| format!("no choice for {author}:\n{}", tail(&refusal.log)))?;
+    let (command, _) = rest.split_once('`').context("the end of the command")?;
+    let status = Command::new("sh").args(["-c", command]).status()?;
+    ensure!(status.success(), "{command}: {status}");
+    Ok(())
+}
+
 /// Shuts a server down without a snapshot, so that only its complete log remains.
 ///
 /// # Errors

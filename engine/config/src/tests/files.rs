@@ -595,8 +595,9 @@ fn the_commented_lines_of_the_generated_file_give_the_defaults() {
         .collect();
     assert!(uncommented.contains(&"save 300 100"));
 
-    // The file has a line for it.
+    // The file has lines for them.
     defaults.set_derived("bind", false);
+    defaults.set_derived("aof-checksum", false);
     assert_eq!(load(&uncommented.join("\n")).unwrap(), defaults);
 }
 

@@ -5,6 +5,7 @@
 
 use super::caches::Caches;
 use super::copies::{MARK_FIELD, Mark};
+use super::load::author::VERSION_FIELD;
 use super::save::{BlockingReporter, SaveContext};
 use crate::replication::{Ancestors, SavedBacklog, SnapshotParts, StreamPosition};
 use dovetail_aof::{ChecksumWriter, write as log};
@@ -411,6 +412,9 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
     fields.extend(options.mark.map(|mark| (MARK_FIELD, mark.to_string())));
     fields.push(("aof-base", is_base.to_string()));
     fields.extend(options.seed.map(|seed| (SEED_FIELD, seed.to_string())));
+    if purpose == SaveKind::Base {
+        fields.push((VERSION_FIELD, env!("CARGO_PKG_VERSION").to_owned()));
+    }
 
     if let Some(position) = &options.position {
         fields.push(("repl-stream-db", position.db.0.to_string()));

@@ -11,6 +11,7 @@ mod documents;
 mod functions;
 mod hashes;
 mod hyperloglogs;
+mod json_queries;
 mod lists;
 mod members;
 mod mixed;
@@ -34,6 +35,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
+pub use json_queries::json_queries;
 pub use modules::{MODULE_TAG, RELAY};
 pub use rows::Family;
 use rows::{Placement, Row};

@@ -152,6 +152,13 @@ fn replay_some(
             }
         };
 
+        dispatcher
+            .ctx
+            .server
+            .persistence
+            .load
+            .evidence
+            .add_item(&item);
         if let AofItem::Annotation(text) = item {
             read_annotation(loading, text);
         }
@@ -231,9 +238,22 @@ fn replay(
     offset: u64,
 ) -> LoadResult<()> {
     loading.commands += 1;
+    dispatcher
+        .ctx
+        .server
+        .persistence
+        .load
+        .evidence
+        .begin_command(offset);
     let done = replay_aof_command(dispatcher, command, args);
 
     let name = &loading.file().name;
+    if let Some(question) = dispatcher.ctx.server.persistence.load.evidence.question() {
+        let [command, key] = [0, 1].map(|index| shown(args.try_get(index).unwrap_or_default()));
+        return Err(format!(
+            "The append only file {name} has the command '{command}' for the key '{key}' at byte {offset}, but {question}"
+        ));
+    }
     if let Some(called) = dispatcher.ctx.server.scripts.unknown_command.take() {
         let why = unknown_command(&called, name, offset);
         return Err(format!("{why}, which a script calls"));
@@ -259,6 +279,12 @@ fn replay(
             "The command '{}' at byte {offset} of the append only file {name} needs a cold value that cannot be read: \
              {error}. Check the disk of tiered-dir. If the AOF begins with a checkpoint, dovetail-check --fix drops the damaged values",
             shown(args.get(0))
+        )),
+        Err(ReplayError::Failed(CmdError::DbOutOfRange)) => Err(format!(
+            "The append only file {name} has a command that cannot be executed, '{}' at byte {offset}: {}. \
+             Raise the directive databases, and start again",
+            shown(args.get(0)),
+            CmdError::DbOutOfRange
         )),
         // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
         Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(

@@ -1,5 +1,6 @@
 //! The end of loading: the new dataset is served, or the process ends.
 
+use super::author::Evidence;
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, flush_all, seconds};
 use crate::dispatch::update_recording;
@@ -249,6 +250,7 @@ fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
         return;
     }
     drop(server.clients.remove(LOADER));
+    server.persistence.load.evidence = Evidence::default();
     server.keyspace.reset_lookup_counts();
     server.keyspace.set_notify(loading.notify);
     server.keyspace.suspend_expiry(false);

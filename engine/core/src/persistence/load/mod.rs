@@ -7,6 +7,7 @@
 
 mod aof;
 mod aof_tail;
+pub(super) mod author;
 pub(crate) mod end;
 mod opaque;
 pub(super) mod reload;
@@ -28,6 +29,7 @@ use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
 use crate::{AT_ONCE, NEVER};
 use aof::{AofPart, load_commands};
+use author::Evidence;
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ids::LOADER;
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -63,6 +65,8 @@ pub(super) struct LoadState {
     last_load: LoadCounts,
     has_loaded_history: bool,
     redis_of_snapshot: Option<(u64, u64)>,
+    /// Who may have written the commands of the AOF that is being loaded.
+    evidence: Evidence,
 }
 
 impl LoadState {
@@ -545,6 +549,7 @@ fn new_loading(
         loaded: 0,
     };
     server.persistence.set_loading(Some(load), &server.config);
+    server.persistence.load.evidence = Evidence::new(&parts);
 
     server.keyspace.suspend_expiry(true);
     let notify = server.keyspace.set_notify(EventClasses::empty());
@@ -576,6 +581,7 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
         ));
     }
 
+    server.persistence.load.evidence.begin_file(part);
     let mut source = FileSource::open(server.persistence.disk(), &part.path)?;
     let format = match part.role {
         FileRole::Snapshot => BaseFormat::Rdb,

@@ -282,6 +282,8 @@ fn read_aux_field(
     name: &[u8],
     value: &[u8],
 ) {
+    server.persistence.load.evidence.add_field(name, value);
+
     let number = || parse_u64(value);
     match name {
         b"repl-id" => position.id = ReplicationId::parse(value),

@@ -4,7 +4,7 @@ use super::errors::{GROWS_TOO_MUCH, NOT_INTEGER, NOT_UTF8, WRONG_KEY_TYPE};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{DEPTH_MAX, LOADED_DEPTH_MAX, ValueRef, packed};
 use crate::document_of;
-use crate::path::{Path, PathBudget, PathStep, Rules};
+use crate::path::{Path, PathBudget, PathStep};
 use crate::text::{self, Parsed};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::notify_key_miss;
@@ -35,20 +35,7 @@ pub(super) fn parse_path(arg: &[u8]) -> Result<Path<'_>, CmdError> {
     Ok(Path::parse(utf8(arg)?)?)
 }
 
-/// Like [`parse_path`], for a command that changes the matches.
-pub(super) fn parse_write_path<'p>(ctx: &Ctx<'_>, arg: &'p [u8]) -> Result<Path<'p>, CmdError> {
-    let rules = if replays_redis_before(ctx, (8, 10)) {
-        Rules::ReplayOfModule
-    } else if ctx.replays_records() {
-        Rules::Replay
-    } else {
-        Rules::Write
-    };
-    Ok(Path::with_rules(utf8(arg)?, rules)?)
-}
-
-/// Whether the running command is replayed after a snapshot of a Redis older than `version`. Dovetail may have appended
-/// it there, so it propagates only commands that have the same effect either way.
+/// Whether the running command is replayed after a snapshot of a Redis older than `version`.
 pub(super) fn replays_redis_before(ctx: &Ctx<'_>, version: (u64, u64)) -> bool {
     let is_older = |written_by| written_by < version;
     ctx.replays_records() && ctx.server.redis_of_snapshot().is_some_and(is_older)

@@ -1,7 +1,7 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
 use super::access::{DEFAULT_PATH, ErrorCode, is_legacy, parse_index, parse_json, position_of};
-use super::change::{Match, Targets, commit};
+use super::change::{Change, Match, Targets};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
 use crate::document::ValueRef;
@@ -20,20 +20,20 @@ fn array_len(found: &Match<'_>) -> Option<usize> {
 }
 
 /// Replies: the new lengths.
-pub(super) fn arrappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn arrappend(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     if args.len() < 4 {
         return Err(ctx.arity_error());
     }
-    insert(ctx, args, None)
+    insert(ctx, args, change, None)
 }
 
 /// Replies: the new lengths.
-pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    insert(ctx, args, Some(parse_index(args.get(3))?))
+pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
+    insert(ctx, args, change, Some(parse_index(args.get(3))?))
 }
 
 /// Inserts the values of the request before `index`, or appends them if there is none.
-fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
+fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change, index: Option<i64>) -> Outcome {
     // `first` is the index of the first value among the arguments. The values are packed one after
     // the other.
     let (first, event) = match index {
@@ -49,7 +49,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     }
 
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    let targets = Targets::find(ctx, args, change, &key, args.get(2))?;
     // Before any change, charge the budget for the bytes added at each match, and for scanning it.
     targets.check_growth(ctx, elements.len())?;
     targets.charge_lookups()?;
@@ -72,17 +72,17 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     })?;
 
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, len| reply.count(*len))?;
-    commit(ctx, &key, plan.edits, plan.is_disputed, event);
+    change.commit(ctx, &key, plan.edits, event);
     Ok(())
 }
 
 /// `JSON.ARRTRIM key path start stop`. Replies: the new lengths.
-pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let start = parse_index(args.get(3))?;
     let stop = parse_index(args.get(4))?;
 
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    let targets = Targets::find(ctx, args, change, &key, args.get(2))?;
     // Charge the budget for scanning each match. If the path matches an array twice, `previous` is
     // the range that the earlier match has kept, and this match trims within it.
     targets.charge_lookups()?;
@@ -104,7 +104,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
         reply.count(kept.len())
     })?;
-    commit(ctx, &key, plan.edits, plan.is_disputed, "json.arrtrim");
+    change.commit(ctx, &key, plan.edits, "json.arrtrim");
     Ok(())
 }
 
@@ -119,7 +119,7 @@ struct Popped<'a> {
 
 /// `JSON.ARRPOP key [FORMAT format] [path [index]]`. Replies: the removed elements, and null for an
 /// empty array.
-pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let mut options = Options::from(args, 2);
     let expand = pop_format(ctx, &mut options)?;
     let has_format = options.left() < args.len() - 2;
@@ -130,7 +130,7 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, args, &key, path)?;
+    let targets = Targets::find(ctx, args, change, &key, path)?;
     // Charge the budget for scanning each match. If the path matches an array twice, `gap` has the
     // positions that the earlier matches have popped.
     targets.charge_lookups()?;
@@ -154,8 +154,8 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(value) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
         None => reply.null(),
     })?;
-    commit(ctx, &key, plan.edits, plan.is_disputed, "json.arrpop");
-    if has_format && !plan.is_disputed {
+    change.commit(ctx, &key, plan.edits, "json.arrpop");
+    if has_format && change.is_propagated_itself() {
         propagate_plain_pop(ctx, key.bytes, path, index);
     }
     Ok(())

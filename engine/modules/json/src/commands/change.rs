@@ -1,15 +1,18 @@
 //! The steps of a command that changes a document: it locates the matches, plans its edits, and then commits them.
 //!
-//! Only planning can fail, so a command changes all its matches or none.
+//! Only planning can fail, so a command changes all its matches or none. A command is propagated as it was sent only if
+//! its path [is portable](is_portable). Any other path could select other values in a later version, so its
+//! [effects](super::effects) are propagated.
 
-use super::access::{budget_of, check_growth, depth_max, parse_write_path, peek, scan_steps};
-use super::errors::{NO_KEY, TOO_DEEP};
+use super::access::{budget_of, check_growth, depth_max, peek, scan_steps, utf8};
+use super::effects::Effects;
+use super::errors::{NEEDS_AUTHOR, NO_KEY, TOO_DEEP};
+use super::replay::choose_rules;
 use crate::JSON;
 use crate::document::edit::{self, Action, Edit};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{Document, ValueRef};
-use crate::path::{Path, PathBudget};
-use crate::text::text_of;
+use crate::path::{Path, PathBudget, Rules, is_portable, may_depend_on_rules};
 use dovetail_command::collections::notify_write;
 use dovetail_command::module::changed;
 use dovetail_command::{CmdError, Ctx, Outcome};
@@ -22,6 +25,217 @@ use std::ops::ControlFlow;
 
 /// The steps for planning, sorting and applying the edit of one match.
 const EDIT_STEPS: usize = 40;
+
+/// A command that changes documents, and does so only through its [`Change`].
+pub(super) type Handler = fn(&mut Ctx<'_>, &Args<'_>, &mut Change) -> Outcome;
+
+/// Runs a command that changes documents, and propagates it.
+#[inline]
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, handler: Handler) -> Outcome {
+    let mut change = Change::default();
+    let mut outcome = handler(ctx, args, &mut change);
+    // A handler parses its paths before it changes anything or replies, so it can start again.
+    if outcome.as_ref().is_err_and(|error| *error == NEEDS_AUTHOR) {
+        change.rules = Some(choose_rules(ctx, args, handler)?);
+        outcome = handler(ctx, args, &mut change);
+    }
+
+    if !change.effects.is_empty() {
+        change.propagate(ctx);
+    }
+    outcome
+}
+
+/// One run of a [`Handler`]: it parses the paths, makes the changes, and notes what must be propagated.
+#[derive(Debug, Default)]
+pub(super) struct Change {
+    /// The rules for a replayed path that depends on them, once they are chosen.
+    rules: Option<Rules>,
+    /// Set if the command is only tried, and changes nothing.
+    trial: Option<Trial>,
+    /// Whether the command is propagated as its effects.
+    needs_effects: bool,
+    /// The effects so far, by key.
+    effects: BTreeMap<Vec<u8>, Effects>,
+}
+
+/// What a command would do by some rules.
+#[derive(Debug)]
+pub(super) struct Trial {
+    detail: Detail,
+    /// One for each document that it would change.
+    pub(super) results: Vec<TrialResult>,
+    /// Whether any path [is disputed](Path::is_disputed).
+    pub(super) is_disputed: bool,
+}
+
+/// How a trial describes the edits of a document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// As effects if possible, which saves a copy of the document.
+    Effects,
+    Documents,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TrialResult {
+    Effects(Effects),
+    /// The new document, packed.
+    Document(Vec<u8>),
+    Deleted,
+}
+
+impl Change {
+    pub(super) fn for_trial(rules: Rules, detail: Detail) -> Self {
+        let trial = Trial {
+            detail,
+            results: Vec::new(),
+            is_disputed: false,
+        };
+        Self {
+            rules: Some(rules),
+            trial: Some(trial),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn into_trial(self) -> Option<Trial> {
+        self.trial
+    }
+
+    pub(super) const fn is_trial(&self) -> bool {
+        self.trial.is_some()
+    }
+
+    /// Whether the command itself is propagated, and not its effects.
+    pub(super) const fn is_propagated_itself(&self) -> bool {
+        !self.needs_effects && !self.is_trial()
+    }
+
+    /// Makes the effects be propagated, because other servers would run the command differently. Call it before the first change.
+    pub(super) fn propagate_effects(&mut self, ctx: &Ctx<'_>) {
+        self.needs_effects = ctx.propagation.is_recording();
+    }
+
+    /// Parses a path whose matches the command changes.
+    pub(super) fn parse_path<'p>(
+        &mut self,
+        ctx: &Ctx<'_>,
+        arg: &'p [u8],
+    ) -> Result<Path<'p>, CmdError> {
+        let text = utf8(arg)?;
+        let rules = match self.rules {
+            Some(rules) => rules,
+            None if ctx.replays_records() && may_depend_on_rules(text) => return Err(NEEDS_AUTHOR),
+            None => Rules::Client,
+        };
+        if ctx.propagation.is_recording() && !is_portable(text) {
+            self.needs_effects = true;
+        }
+        Ok(Path::with_rules(text, rules)?)
+    }
+
+    /// Returns the matches of `path`, in order.
+    pub(super) fn locate<'a>(
+        &mut self,
+        path: &Path<'_>,
+        root: ValueRef<'a>,
+        budget: &PathBudget,
+    ) -> Result<Vec<Match<'a>>, CmdError> {
+        let mut matches = Vec::new();
+        path.select(root, budget, &mut |value, location| {
+            let location = location.to_vec();
+            matches.push(Match { value, location });
+            ControlFlow::Continue(())
+        })?;
+        budget.spend(root, matches.len() * EDIT_STEPS)?;
+
+        if let Some(trial) = &mut self.trial {
+            trial.is_disputed |= path.is_disputed();
+        }
+        Ok(matches)
+    }
+
+    /// Applies `edits` to the document at `key`, counts the change and notifies `event`. Does nothing without edits.
+    pub(super) fn commit(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        key: &Key<'_>,
+        mut edits: Vec<Edit<'_>>,
+        event: &'static str,
+    ) {
+        if edits.is_empty() {
+            return;
+        }
+        edit::sort(&mut edits);
+
+        if !self.is_propagated_itself()
+            && let Ok(Some(root)) = peek(ctx, key)
+        {
+            if let Some(trial) = &mut self.trial {
+                return trial.add(key.bytes, root, &edits);
+            }
+            let effects = self.effects.entry(key.bytes.to_vec()).or_default();
+            effects.add(key.bytes, root, &edits);
+        }
+        apply(ctx, key, &edits, event);
+    }
+
+    /// Like [`Self::commit`], to make the packed `value` the whole document.
+    pub(super) fn store(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        key: &Key<'_>,
+        value: &[u8],
+        event: &'static str,
+    ) {
+        if let Some(trial) = &mut self.trial {
+            return trial.results.push(TrialResult::Document(value.to_vec()));
+        }
+        if self.needs_effects {
+            self.effects.insert(key.bytes.to_vec(), Effects::Document);
+        }
+        store(ctx, key, value, event);
+    }
+
+    /// Deletes the document at `key`, for the command `name`.
+    pub(super) fn delete(&mut self, ctx: &mut Ctx<'_>, key: &Key<'_>, name: &[u8]) {
+        if let Some(trial) = &mut self.trial {
+            return trial.results.push(TrialResult::Deleted);
+        }
+        ctx.keyspace.db(ctx.db).remove(key);
+        ctx.notify(EventClasses::MODULE, "json.del", key.bytes);
+        // With the path of the request, older versions of the module would keep an empty document.
+        ctx.propagate_as(&[name, key.bytes, b"$"]);
+    }
+
+    fn propagate(&self, ctx: &mut Ctx<'_>) {
+        for (key, effects) in &self.effects {
+            effects.propagate(ctx, key);
+        }
+        // The edits have left all as it was, as `JSON.ARRTRIM` of a short array does.
+        if ctx.propagation.is_as_sent() {
+            ctx.propagation.leave_out();
+        }
+    }
+}
+
+impl Trial {
+    /// Notes what the sorted `edits` would make of the document `root` at `key`.
+    fn add(&mut self, key: &[u8], root: ValueRef<'_>, edits: &[Edit<'_>]) {
+        if self.detail == Detail::Effects {
+            let mut effects = Effects::default();
+            effects.add(key, root, edits);
+            if effects != Effects::Document {
+                return self.results.push(TrialResult::Effects(effects));
+            }
+        }
+
+        let mut new = Vec::new();
+        edit::rewrite(&root.to_packed(), edits, 0, &mut new);
+        self.results.push(TrialResult::Document(new));
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Match<'a> {
@@ -58,22 +272,6 @@ impl<'a> Match<'a> {
     }
 }
 
-/// Returns the matches of `path`, in order.
-pub(super) fn locate<'a>(
-    path: &Path<'_>,
-    root: ValueRef<'a>,
-    budget: &PathBudget,
-) -> Result<Vec<Match<'a>>, CmdError> {
-    let mut matches = Vec::new();
-    path.select(root, budget, &mut |value, location| {
-        let location = location.to_vec();
-        matches.push(Match { value, location });
-        ControlFlow::Continue(())
-    })?;
-    budget.spend(root, matches.len() * EDIT_STEPS)?;
-    Ok(matches)
-}
-
 /// Puts `matches` into the order of the document, in which each is followed by those inside it.
 pub(super) fn sort(matches: &mut [Match<'_>]) {
     matches.sort_by(|one, other| one.location.cmp(&other.location));
@@ -89,8 +287,6 @@ pub(super) fn keep_outermost(matches: &mut Vec<Match<'_>>) {
 pub(super) struct Targets<'a> {
     pub(super) matches: Vec<Match<'a>>,
     pub(super) is_legacy: bool,
-    /// See [`Path::is_disputed`].
-    pub(super) is_disputed: bool,
     root: ValueRef<'a>,
     budget: PathBudget,
 }
@@ -100,16 +296,16 @@ impl<'a> Targets<'a> {
     pub(super) fn find(
         ctx: &'a Ctx<'_>,
         args: &Args<'_>,
+        change: &mut Change,
         key: &Key<'_>,
         arg: &[u8],
     ) -> Result<Self, CmdError> {
         let root = peek(ctx, key)?.ok_or(NO_KEY)?;
-        let path = parse_write_path(ctx, arg)?;
+        let path = change.parse_path(ctx, arg)?;
         let budget = budget_of(ctx, args);
         Ok(Self {
-            matches: locate(&path, root, &budget)?,
+            matches: change.locate(&path, root, &budget)?,
             is_legacy: path.is_legacy(),
-            is_disputed: path.is_disputed(),
             root,
             budget,
         })
@@ -148,7 +344,6 @@ impl<'a> Targets<'a> {
             results,
             edits,
             is_legacy: self.is_legacy,
-            is_disputed: self.is_disputed,
         })
     }
 
@@ -173,7 +368,6 @@ pub(super) struct Plan<'e, R> {
     pub(super) results: Vec<Option<R>>,
     pub(super) edits: Vec<Edit<'e>>,
     pub(super) is_legacy: bool,
-    pub(super) is_disputed: bool,
 }
 
 impl<'e, R> Plan<'e, R> {
@@ -184,7 +378,6 @@ impl<'e, R> Plan<'e, R> {
             results: self.results.into_iter().map(convert).collect(),
             edits: self.edits,
             is_legacy: self.is_legacy,
-            is_disputed: self.is_disputed,
         }
     }
 
@@ -213,43 +406,8 @@ impl<'e, R> Plan<'e, R> {
     }
 }
 
-/// Does what [`apply`] does, for a command with one path.
-pub(super) fn commit(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    edits: Vec<Edit<'_>>,
-    is_disputed: bool,
-    event: &'static str,
-) {
-    let has_edits = !edits.is_empty();
-    apply(ctx, key, edits, event);
-    if has_edits && is_disputed {
-        propagate_document(ctx, key);
-    }
-}
-
-/// Propagates the document at `key` instead of a command whose path [is disputed](Path::is_disputed).
-pub(super) fn propagate_document(ctx: &mut Ctx<'_>, key: &Key<'_>) {
-    if ctx.propagation.is_recording()
-        && let Ok(Some(root)) = peek(ctx, key)
-    {
-        let json = text_of(root);
-        ctx.propagate_as(&[b"JSON.SET", key.bytes, b"$", &json]);
-    }
-}
-
-/// Applies `edits` to the document at `key`, counts the change and notifies `event`. Does nothing without edits.
-pub(super) fn apply(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    mut edits: Vec<Edit<'_>>,
-    event: &'static str,
-) {
-    if edits.is_empty() {
-        return;
-    }
-    edit::sort(&mut edits);
-
+/// Applies the sorted `edits` to the document at `key`, counts the change and notifies `event`.
+fn apply(ctx: &mut Ctx<'_>, key: &Key<'_>, edits: &[Edit<'_>], event: &'static str) {
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(key).expect("the edits are for a key that exists");
 
@@ -259,7 +417,7 @@ pub(super) fn apply(
     let mut new = Vec::new();
     if let Some(old) = module::packed(entry.as_ref(), &JSON) {
         new.reserve(old.len() + 64);
-        edit::rewrite(old, &edits, 0, &mut new);
+        edit::rewrite(old, edits, 0, &mut new);
         if new.len() <= PACKED_MAX
             && let Some(bytes) = module::resize_packed(&mut entry, new.len())
         {
@@ -268,7 +426,7 @@ pub(super) fn apply(
             return;
         }
     } else if let Some(document) = module::boxed_mut::<Document>(&mut entry) {
-        let garbage = document.apply(&edits);
+        let garbage = document.apply(edits);
         new.extend_from_slice(document.packed().unwrap_or_default());
         if let Some(garbage) = garbage {
             db.discard_module(Box::new(garbage));
@@ -284,7 +442,7 @@ pub(super) fn apply(
 }
 
 /// Makes the packed `value` the whole document at `key`, counts the change and notifies `event`. Keeps the expire time.
-pub(super) fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], event: &'static str) {
+fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], event: &'static str) {
     let db = ctx.keyspace.db(ctx.db);
     let stored = if value.len() <= PACKED_MAX {
         db.put_packed(key, &JSON, value, ExpireTime::Keep)

@@ -26,6 +26,9 @@ pub(super) const WRONG_REPLY_FORMAT: CmdError = error("ERR wrong reply format");
 pub(super) const FORMAT_NEEDS_RESP3: CmdError =
     error("ERR FORMAT argument is not supported on RESP2");
 pub(super) const TOO_DEEP: CmdError = error("ERR recursion limit exceeded");
+/// No client gets this error: see [`replay`](super::replay).
+pub(super) const NEEDS_AUTHOR: CmdError =
+    error("ERR the effect of the path depends on which server has written it");
 pub(super) const GROWS_TOO_MUCH: CmdError =
     error("ERR the command would add more to the document than proto-max-bulk-len allows");
 pub(super) const REPLY_TOO_LONG: CmdError =

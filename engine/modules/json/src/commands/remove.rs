@@ -1,26 +1,25 @@
 //! The commands that remove values: `JSON.DEL` and `JSON.CLEAR`.
 
-use super::access::{budget_of, parse_write_path, path_arg, peek, replays_redis_before};
-use super::change::{Targets, commit, keep_outermost, locate};
+use super::access::{budget_of, path_arg, peek, replays_redis_before};
+use super::change::{Change, Targets, keep_outermost};
 use crate::document::edit::Action;
 use crate::document::packed::{self, Shape};
 use crate::path::{Node, Number, View};
 use dovetail_command::{Ctx, Outcome};
-use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 
 /// `JSON.DEL key [path]`. Removes the key if the path is the root, or the root would be left empty.
 ///
 /// Replies: the number of removed values, not counting those inside another one.
-pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let key = ctx.key(args.get(1));
     let Some(root) = peek(ctx, &key)? else {
         ctx.reply.integer(0);
         return Ok(());
     };
 
-    let path = parse_write_path(ctx, path_arg(args))?;
-    let mut matches = locate(&path, root, &budget_of(ctx, args))?;
+    let path = change.parse_path(ctx, path_arg(args))?;
+    let mut matches = change.locate(&path, root, &budget_of(ctx, args))?;
     keep_outermost(&mut matches);
     let count = matches.len();
     let children = matches
@@ -31,25 +30,19 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .first()
         .is_some_and(|found| found.location.is_empty());
 
-    // Redis 8.2 keeps an empty document, to which its next command may add a member.
+    // Redis 8.2 keeps an empty document, to which its next command may add a member. Dovetail propagates no such command.
     let is_emptied = children > 0 && children == root.child_count();
     if is_root || (is_emptied && !replays_redis_before(ctx, (8, 4))) {
-        ctx.keyspace.db(ctx.db).remove(&key);
-        ctx.notify(EventClasses::MODULE, "json.del", key.bytes);
-        // With the path of the request, older versions of the module would keep an empty document.
-        ctx.propagate_as(&[args.get(0), key.bytes, b"$"]);
+        change.delete(ctx, &key, args.get(0));
     } else {
+        if is_emptied {
+            change.propagate_effects(ctx);
+        }
         let edits = matches
             .into_iter()
             .map(|found| found.edit(Action::Remove(1)));
         let edits = edits.collect();
-        commit(
-            ctx,
-            &key,
-            edits,
-            is_emptied || path.is_disputed(),
-            "json.del",
-        );
+        change.commit(ctx, &key, edits, "json.del");
     }
 
     ctx.reply.count(count);
@@ -58,13 +51,9 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `JSON.CLEAR key [path]`. Empties containers and sets numbers to zero. Replies: the number of
 /// values that were not empty or zero before, not counting those inside another match.
-pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let key = ctx.key(args.get(1));
-    let Targets {
-        mut matches,
-        is_disputed,
-        ..
-    } = Targets::find(ctx, args, &key, path_arg(args))?;
+    let mut matches = Targets::find(ctx, args, change, &key, path_arg(args))?.matches;
     keep_outermost(&mut matches);
 
     let mut edits = Vec::new();
@@ -83,6 +72,6 @@ pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     ctx.reply.count(edits.len());
-    commit(ctx, &key, edits, is_disputed, "json.clear");
+    change.commit(ctx, &key, edits, "json.clear");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The commands that change numbers, booleans and strings.
 
 use super::access::{DEFAULT_PATH, ErrorCode, parse_json};
-use super::change::{Targets, commit};
+use super::change::{Change, Targets};
 use super::errors::{EXPECTED_STRING, error};
 use super::replies::reply_number;
 use crate::document::edit::Action;
@@ -13,7 +13,7 @@ use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 
 /// The calculation of `JSON.NUMINCRBY`, `JSON.NUMMULTBY` or `JSON.NUMPOWBY`.
-pub(super) struct Operation {
+struct Operation {
     event: &'static str,
     /// Returns the lowest 64 bits of the result, and whether it has overflowed.
     on_integers: fn(i64, i64) -> (i64, bool),
@@ -36,19 +36,19 @@ impl Operation {
     }
 }
 
-pub(super) const ADD: Operation = Operation {
+const ADD: Operation = Operation {
     event: "json.numincrby",
     on_integers: i64::overflowing_add,
     on_floats: |left, right| left + right,
 };
 
-pub(super) const MULTIPLY: Operation = Operation {
+const MULTIPLY: Operation = Operation {
     event: "json.nummultby",
     on_integers: i64::overflowing_mul,
     on_floats: |left, right| left * right,
 };
 
-pub(super) const POWER: Operation = Operation {
+const POWER: Operation = Operation {
     event: "json.numpowby",
     on_integers: |base, exponent| {
         let low = u32::try_from(exponent & 0xffff_ffff).unwrap_or_default();
@@ -58,13 +58,30 @@ pub(super) const POWER: Operation = Operation {
     on_floats: f64::powf,
 };
 
+pub(super) fn numincrby(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
+    calculate(ctx, args, change, &ADD)
+}
+
+pub(super) fn nummultby(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
+    calculate(ctx, args, change, &MULTIPLY)
+}
+
+pub(super) fn numpowby(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
+    calculate(ctx, args, change, &POWER)
+}
+
 /// Applies `operation` to the matched numbers, as in `JSON.NUMINCRBY key path number`. Replies: the
 /// new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
-pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
+fn calculate(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    change: &mut Change,
+    operation: &Operation,
+) -> Outcome {
     const NO_NUMBER: CmdError =
         CmdError::Conflict("ERR Path does not exist or does not contains a number");
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    let targets = Targets::find(ctx, args, change, &key, args.get(2))?;
 
     // As in Redis, an invalid operand is an error only if a number is matched.
     let parsed = parse_json(ctx, args.get(3), ErrorCode::Generic);
@@ -102,7 +119,7 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
         ctx.reply.bulk(&json);
     }
 
-    commit(ctx, &key, plan.edits, plan.is_disputed, operation.event);
+    change.commit(ctx, &key, plan.edits, operation.event);
     Ok(())
 }
 
@@ -121,18 +138,19 @@ fn print_array(numbers: &[Option<Number>], out: &mut Vec<u8>) {
 
 /// `JSON.TOGGLE key path`. Replies: the new values; as 1 and 0 for a JSONPath, as `true` or `false`
 /// for a legacy path.
-pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let key = ctx.key(args.get(1));
-    let plan = Targets::find(ctx, args, &key, args.get(2))?.plan(|found, previous, edits| {
-        let View::Bool(old) = found.value.view() else {
-            return Ok(None);
-        };
-        let new: bool = !*previous.unwrap_or(&old);
-        let mut bytes = Vec::new();
-        packed::push_bool(&mut bytes, new);
-        edits.push(found.edit(Action::Set(bytes.into())));
-        Ok(Some(new))
-    })?;
+    let plan =
+        Targets::find(ctx, args, change, &key, args.get(2))?.plan(|found, previous, edits| {
+            let View::Bool(old) = found.value.view() else {
+                return Ok(None);
+            };
+            let new: bool = !*previous.unwrap_or(&old);
+            let mut bytes = Vec::new();
+            packed::push_bool(&mut bytes, new);
+            edits.push(found.edit(Action::Set(bytes.into())));
+            Ok(Some(new))
+        })?;
 
     let no_bool = CmdError::Conflict("ERR Path does not exist or not a bool");
     plan.reply(&mut ctx.reply, no_bool, |reply, new| {
@@ -142,18 +160,18 @@ pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply.integer((*new).into())
         }
     })?;
-    commit(ctx, &key, plan.edits, plan.is_disputed, "json.toggle");
+    change.commit(ctx, &key, plan.edits, "json.toggle");
     Ok(())
 }
 
 /// `JSON.STRAPPEND key [path] string`. Replies: the new lengths, in bytes.
-pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let (path, json) = match args.try_get(3) {
         Some(json) => (args.get(2), json),
         None => (DEFAULT_PATH, args.get(2)),
     };
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, args, &key, path)?;
+    let targets = Targets::find(ctx, args, change, &key, path)?;
 
     // As in Redis, an invalid argument is an error only if a string is matched.
     let parsed = parse_json(ctx, json, ErrorCode::Generic);
@@ -178,6 +196,6 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let no_string = CmdError::Conflict("ERR Path does not exist or not a string");
     plan.reply(&mut ctx.reply, no_string, |reply, len| reply.count(*len))?;
-    commit(ctx, &key, plan.edits, plan.is_disputed, "json.strappend");
+    change.commit(ctx, &key, plan.edits, "json.strappend");
     Ok(())
 }

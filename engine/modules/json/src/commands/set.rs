@@ -1,9 +1,7 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::access::{
-    ErrorCode, budget_of, check_growth, parse_json, parse_path, parse_write_path, peek,
-};
-use super::change::{Match, apply, locate, propagate_document, store};
+use super::access::{ErrorCode, budget_of, check_growth, parse_json, parse_path, peek};
+use super::change::{Change, Match};
 use super::errors::{NO_PATH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
 use crate::document::edit::{self, Action, Edit};
@@ -36,11 +34,17 @@ enum Write<'v> {
 
 impl Write<'_> {
     /// Makes the change, and returns true unless there was nothing to do.
-    fn perform(self, ctx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str) -> bool {
+    fn perform(
+        self,
+        ctx: &mut Ctx<'_>,
+        change: &mut Change,
+        key: &Key<'_>,
+        event: &'static str,
+    ) -> bool {
         match self {
             Self::Nothing => return false,
-            Self::Whole(value) => store(ctx, key, value, event),
-            Self::Edits(edits) => apply(ctx, key, edits, event),
+            Self::Whole(value) => change.store(ctx, key, value, event),
+            Self::Edits(edits) => change.commit(ctx, key, edits, event),
         }
         true
     }
@@ -48,7 +52,7 @@ impl Write<'_> {
 
 /// `JSON.SET key path value [NX | XX] [FPHA type] [FORMAT format]`. Replies: OK, or null if the
 /// condition does not hold or the parent of the path is missing.
-pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     // `narrow` is the option FPHA: a float format of under 64 bits, to which arrays are rounded.
     let (condition, narrow) = set_options(ctx, args)?;
     let key = ctx.key(args.get(1));
@@ -62,19 +66,18 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         value.bytes = rounded;
     }
 
-    let (write, is_disputed) = plan_set(
+    let write = plan_set(
         ctx,
+        change,
         &budget_of(ctx, args),
         root,
         args.get(2),
         &value,
         condition,
     )?;
-    let is_done = write.perform(ctx, &key, "json.set");
+    let is_done = write.perform(ctx, change, &key, "json.set");
 
-    if is_done && is_disputed {
-        propagate_document(ctx, &key);
-    } else if is_done && args.iter_from(4).any(|arg| is(arg, "fpha")) {
+    if is_done && change.is_propagated_itself() && args.iter_from(4).any(|arg| is(arg, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
         let json = text::text_of(ValueRef::packed(&value.bytes));
         ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
@@ -128,47 +131,34 @@ fn format_option(ctx: &Ctx<'_>, arg: &[u8], options: &mut Options<'_>) -> Outcom
 }
 
 /// Plans to store `value` at the path `arg` of the document `root`, which is `None` if the key does not exist.
-/// Also returns whether the path [is disputed](Path::is_disputed).
 fn plan_set<'v>(
     ctx: &Ctx<'_>,
+    change: &mut Change,
     budget: &PathBudget,
     root: Option<ValueRef<'_>>,
     arg: &[u8],
     value: &'v Parsed,
     condition: Condition,
-) -> Result<(Write<'v>, bool), CmdError> {
+) -> Result<Write<'v>, CmdError> {
     let Some(root) = root else {
         return match condition {
-            Condition::IfExists => Ok((Write::Nothing, false)),
-            _ => Ok((create(arg, value)?, false)),
+            Condition::IfExists => Ok(Write::Nothing),
+            _ => create(arg, value),
         };
     };
 
-    let path = parse_write_path(ctx, arg)?;
-    let write = plan_at_path(ctx, budget, root, &path, value, condition)?;
-    Ok((write, path.is_disputed()))
-}
-
-/// Plans to store `value` at `path` in a document that exists.
-fn plan_at_path<'v>(
-    ctx: &Ctx<'_>,
-    budget: &PathBudget,
-    root: ValueRef<'_>,
-    path: &Path<'_>,
-    value: &'v Parsed,
-    condition: Condition,
-) -> Result<Write<'v>, CmdError> {
+    let path = change.parse_path(ctx, arg)?;
     if path.is_root() && condition != Condition::IfMissing {
         return Ok(Write::Whole(&value.bytes));
     }
 
-    let matches = locate(path, root, budget)?;
+    let matches = change.locate(&path, root, budget)?;
     // Only a static path, one that has `steps`, can name a new member. So NX with any other path
     // ends in the error of `add_member`, even if the path has matches.
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) => return Ok(Write::Nothing),
         (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
-        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, path, value),
+        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
         (false, _) => check_growth(ctx, budget, root, matches.len(), value.bytes.len())?,
     }
 
@@ -225,7 +215,7 @@ fn add_member<'v>(
 /// `JSON.MSET key path value [key path value ...]`. Checks all writes against the documents as they
 /// are, then performs them in order. If the path of one has no place, either at the check or because an
 /// earlier write removes that place, a client gets an error. A replayed command skips that write, as Redis has.
-pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(ctx.arity_error());
     }
@@ -238,69 +228,51 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(key_index + 2), ErrorCode::Omitted)?;
         budget.set_document(key.hash);
-        match plan_set(ctx, &budget, root, arg, &value, Condition::Always)?.0 {
+        match plan_set(ctx, change, &budget, root, arg, &value, Condition::Always)? {
             Write::Nothing if ctx.replays_records() => {}
             Write::Nothing => return Err(NO_PATH),
             _ => writes.push((key_index, value)),
         }
     }
 
-    if !ctx.replays_records() {
-        dry_run(ctx, args, &budget, &writes)?;
+    let mut by_key: Vec<_> = writes.iter().collect();
+    by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
+    for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
+        let key = ctx.key(args.get(writes[0].0));
+        // Redis 8.2 finds all places before the first write, so it can end with another document.
+        if writes.len() > 1 {
+            change.propagate_effects(ctx);
+        }
+
+        // The first check could not see that an earlier write multiplies the matches of a later path, or removes its place.
+        let paths = writes.iter().map(|(key_index, _)| args.get(key_index + 1));
+        let needs_check = writes.len() > 1 && !ctx.replays_records() && !are_independent(paths)?;
+        // A new key accepts only the path of the root.
+        if (needs_check || change.is_trial())
+            && let Some(root) = peek(ctx, &key)?
+        {
+            budget.set_document(key.hash);
+            let copy = dry_run(ctx, args, change, &budget, root, writes)?;
+            if change.is_trial() {
+                change.store(ctx, &key, &copy.root().to_packed(), "json.mset");
+            }
+        }
+    }
+    if change.is_trial() {
+        return Ok(());
     }
 
     // The writes are paid for. From here on, running out of budget would leave some of them undone.
     let paid = PathBudget::new(Budget::new(Limits::NONE));
-    let mut is_any_disputed = false;
     for (key_index, value) in &writes {
         let key = ctx.key(args.get(*key_index));
         let arg = args.get(key_index + 1);
-        let plan = |root| plan_set(ctx, &paid, root, arg, value, Condition::Always);
-        if let Ok((write, is_disputed)) = peek(ctx, &key).and_then(plan) {
-            write.perform(ctx, &key, "json.mset");
-            is_any_disputed |= is_disputed;
-        }
-    }
-
-    if is_any_disputed {
-        let keys: BTreeSet<_> = writes
-            .iter()
-            .map(|(key_index, _)| args.get(*key_index))
-            .collect();
-        for key in keys {
-            let key = ctx.key(key);
-            propagate_document(ctx, &key);
+        let plan = |root| plan_set(ctx, change, &paid, root, arg, value, Condition::Always);
+        if let Ok(write) = peek(ctx, &key).and_then(plan) {
+            write.perform(ctx, change, &key, "json.mset");
         }
     }
     reply_done(ctx, true)
-}
-
-/// Tries the `writes` of `JSON.MSET` on copies of the documents, to find what the first check could not see: an
-/// earlier write to the same key may multiply the matches of a later path, or remove its place. Each write comes with
-/// the index of its key in `args`.
-fn dry_run(
-    ctx: &Ctx<'_>,
-    args: &Args<'_>,
-    budget: &PathBudget,
-    writes: &[(usize, Parsed)],
-) -> Outcome {
-    let mut by_key: Vec<_> = writes.iter().collect();
-    by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
-    for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
-        let paths = writes.iter().map(|(key_index, _)| args.get(key_index + 1));
-        if writes.len() == 1 || are_independent(paths)? {
-            continue;
-        }
-        // A new key accepts only the path of the root.
-        let key = ctx.key(args.get(writes[0].0));
-        let Some(root) = peek(ctx, &key)? else {
-            continue;
-        };
-
-        budget.set_document(key.hash);
-        dry_run_on_copy(ctx, args, budget, root, writes)?;
-    }
-    Ok(())
 }
 
 /// Whether all `paths` are static, and none can lead through the value that an earlier one replaces.
@@ -326,14 +298,16 @@ fn are_independent<'p>(paths: impl Iterator<Item = &'p [u8]>) -> Result<bool, Cm
     Ok(true)
 }
 
-/// Performs `writes` on a copy of the document `root`. Fails if one exceeds a limit, or has no place.
-fn dry_run_on_copy(
+/// Returns a copy of the document `root` after `writes`, each of which comes with the index of its key in `args`. Fails if
+/// a write of a client exceeds a limit, or has no place.
+fn dry_run(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
+    change: &mut Change,
     budget: &PathBudget,
     root: ValueRef<'_>,
     writes: &[&(usize, Parsed)],
-) -> Outcome {
+) -> Result<Document, CmdError> {
     // The original is measured now, so that the copy cannot raise the limits by growing.
     budget.allow_for(root);
     // The copy briefly exists twice: packed, and as a document.
@@ -344,28 +318,31 @@ fn dry_run_on_copy(
         let path = args.get(key_index + 1);
         let write = plan_set(
             ctx,
+            change,
             budget,
             Some(copy.root()),
             path,
             value,
             Condition::Always,
         );
-        match write?.0 {
-            Write::Whole(value) => copy = Document::new(value),
-            Write::Edits(mut edits) => {
+        match write {
+            Ok(Write::Whole(value)) => copy = Document::new(value),
+            Ok(Write::Edits(mut edits)) => {
                 edit::sort(&mut edits);
                 copy.apply(&edits);
             }
-            Write::Nothing => return Err(NO_PATH),
+            _ if ctx.replays_records() => {}
+            Ok(Write::Nothing) => return Err(NO_PATH),
+            Err(error) => return Err(error),
         }
     }
 
     budget.release(2 * root.memory());
-    Ok(())
+    Ok(copy)
 }
 
 /// `JSON.MERGE key path patch`. Replies: OK, or null if the parent of the path is missing.
-pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Outcome {
     let mut options = Options::from(args, 4);
     while let Some(arg) = options.next() {
         format_option(ctx, arg, &mut options)?;
@@ -377,28 +354,24 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = parse_json(ctx, args.get(3), ErrorCode::Omitted)?;
     let patch = Patch::new(&value.bytes);
 
-    let (write, is_disputed) = match root {
-        None => (create(arg, &value)?, false),
+    let write = match root {
+        None => create(arg, &value)?,
         Some(root) => {
-            let path = parse_write_path(ctx, arg)?;
+            let path = change.parse_path(ctx, arg)?;
             let budget = budget_of(ctx, args);
-            let matches = locate(&path, root, &budget)?;
+            let matches = change.locate(&path, root, &budget)?;
             check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
             for found in &matches {
                 found.check_depth(ctx, value.depth)?;
             }
-            let write = if matches.is_empty() {
+            if matches.is_empty() {
                 add_member(ctx, root, &path, &value)?
             } else {
                 Write::Edits(patch.edits(matches))
-            };
-            (write, path.is_disputed())
+            }
         }
     };
 
-    let is_done = write.perform(ctx, &key, "json.merge");
-    if is_done && is_disputed {
-        propagate_document(ctx, &key);
-    }
+    let is_done = write.perform(ctx, change, &key, "json.merge");
     reply_done(ctx, is_done)
 }

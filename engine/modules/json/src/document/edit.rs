@@ -40,7 +40,7 @@ impl<'e> Edit<'e> {
     }
 
     /// Returns true if the edit changes the list of children of the parent, not the value at its location.
-    fn is_for_parent(&self) -> bool {
+    pub(crate) fn is_for_parent(&self) -> bool {
         matches!(self.action, Action::Insert(_) | Action::Remove(_))
     }
 }
@@ -54,7 +54,7 @@ pub(crate) fn sort(edits: &mut [Edit<'_>]) {
 }
 
 /// Returns the new value if one of the sorted `edits` replaces the value at the level `depth`.
-fn replacement<'e>(edits: &'e [Edit<'_>], depth: usize) -> Option<&'e [u8]> {
+pub(crate) fn replacement<'e>(edits: &'e [Edit<'_>], depth: usize) -> Option<&'e [u8]> {
     let own = edits.iter().take_while(|edit| edit.location.len() == depth);
     match &own.last()?.action {
         Action::Set(value) => Some(value),

@@ -24,7 +24,7 @@ use std::ops::ControlFlow;
 use dovetail_command::budget::OverBudget;
 pub use evaluate::PathBudget;
 pub use node::{Node, Number, Value, View};
-pub(crate) use rules::Rules;
+pub(crate) use rules::{Rules, is_portable, may_depend_on_rules};
 use step::PlainSteps;
 pub use step::{Index, PathStep};
 use syntax::{Segment, Term};
@@ -111,13 +111,13 @@ impl<'p> Path<'p> {
     /// # Errors
     /// The text is not a path, or exceeds a limit.
     pub fn parse(text: &'p str) -> Result<Self, PathError> {
-        Self::with_rules(text, Rules::Read)
+        Self::with_rules(text, Rules::Client)
     }
 
     /// Like [`Self::parse`], for a path that is evaluated by `rules`.
     pub(crate) fn with_rules(text: &'p str, rules: Rules) -> Result<Self, PathError> {
         let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
-        let is_disputed = rules != Rules::Read && rules::is_spelling_disputed(text);
+        let is_disputed = rules.is_replay() && rules::is_spelling_disputed(text);
         // Only trees follow the rules for spellings and for negative indexes.
         let needs_tree = rules.is_replay() && (is_disputed || text.contains("[-"));
         let plain = PlainSteps::of(text.as_bytes(), is_legacy).filter(|_| !needs_tree);
@@ -137,7 +137,7 @@ impl<'p> Path<'p> {
         })
     }
 
-    /// Returns true if other [`Rules`] could select other values than the evaluations so far have.
+    /// Returns true if the module and the RFC may disagree about the evaluations so far. Only a replay notices that.
     pub(crate) fn is_disputed(&self) -> bool {
         self.is_disputed.get()
     }

@@ -17,6 +17,8 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use rebuild::fits_path;
+
 use crate::document::{Document, LOADED_DEPTH_MAX, Storage, ValueRef, packed};
 use crate::path::{Node, View};
 use crate::text;

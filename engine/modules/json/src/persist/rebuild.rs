@@ -97,7 +97,7 @@ fn add_entries(run: Run<'_>, key: &[u8], path: &[u8], out: Out<'_>) {
 }
 
 /// Returns true if all servers understand `name` between quotes in a path. Redis 8.2 misreads escapes and leading spaces.
-fn fits_path(name: &[u8]) -> bool {
+pub(crate) fn fits_path(name: &[u8]) -> bool {
     name.len() <= PATH_BYTES_MAX && packed::find_special(name).is_none() && !name.starts_with(b" ")
 }
 

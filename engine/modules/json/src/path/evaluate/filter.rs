@@ -80,7 +80,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                     ([], _) | (_, []) => relation == Relation::NotEqual,
                     _ => self.any_pair(left, relation, right)?,
                 };
-                if self.path.rules == Rules::Read {
+                if self.path.rules == Rules::Client {
                     return Ok(holds);
                 }
                 let by_module = Self::compare_as_module(left, relation, right);
@@ -174,6 +174,11 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                 right.is_less(left, budget)? || left.equals(right, budget)?
             }
             Relation::Matches(usage) => match (left.view(), right.view()) {
+                (View::String(text), View::String(pattern))
+                    if self.path.rules == Rules::ReplayOfEarly =>
+                {
+                    self.early_patterns.is_match(pattern, usage, text)?
+                }
                 (View::String(text), View::String(pattern)) => {
                     let spend = &mut |steps| budget.match_pattern(steps);
                     match self.patterns.is_match(pattern, usage, text, spend)? {

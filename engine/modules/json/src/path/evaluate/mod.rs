@@ -1,6 +1,7 @@
 //! Evaluates a syntax tree on a document: queries here, filters and functions in the submodules.
 
 mod budget;
+mod early_pattern;
 mod filter;
 mod function;
 mod item;
@@ -8,6 +9,7 @@ mod pattern;
 
 pub use budget::PathBudget;
 use budget::{Account, Stop, VALUE_BYTES, match_bytes};
+use early_pattern::EarlyPatterns;
 use item::{Item, Items};
 use pattern::Patterns;
 
@@ -61,6 +63,7 @@ struct Evaluator<'b, N> {
     location: Vec<usize>,
     budget: Account<'b, N>,
     patterns: Patterns,
+    early_patterns: EarlyPatterns,
 }
 
 impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
@@ -71,6 +74,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
             location: Vec::with_capacity(8),
             budget: Account::new(budget, root),
             patterns: Patterns::default(),
+            early_patterns: EarlyPatterns::default(),
         }
     }
 
@@ -114,7 +118,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
 
     /// Returns true if a query in a filter has a match. `current` is the value of `@`.
     fn has_match(&mut self, query: &Query, current: N) -> Result<bool, Stop> {
-        if self.path.rules != Rules::Read && !query.is_static {
+        if self.path.rules.is_replay() && !query.is_static {
             // The module takes several matches for none.
             let bytes_before = self.budget.bytes();
             let count = self.matches(query, current)?.as_slice().len();
@@ -142,7 +146,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         };
         if !matches!(node.view(), View::Array | View::Object) {
             // The module applies a filter to a value without children itself.
-            if self.path.rules != Rules::Read
+            if self.path.rules.is_replay()
                 && let [Selector::Filter(test)] = &segment.selectors[..]
                 && self.test(test, node)?
                 && self.decide(false, true)

@@ -57,6 +57,17 @@ fn starts_with_call(text: &[u8]) -> bool {
     text.iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b'(')
 }
 
+/// Returns true if each backslash in `written` escapes a quote or a backslash.
+fn has_only_escapes_of_module(written: &[u8]) -> bool {
+    let mut bytes = written.iter();
+    while bytes.any(|byte| *byte == b'\\') {
+        if !matches!(bytes.next(), Some(b'\\' | b'\'' | b'"')) {
+            return false;
+        }
+    }
+    true
+}
+
 struct Parser<'p> {
     scanner: Scanner<'p>,
     is_legacy: bool,
@@ -117,8 +128,16 @@ impl<'p> Parser<'p> {
             return Err(self.scanner.error("'@' is allowed only in a filter"));
         }
         self.scanner.position += 1;
-        // Redis takes `@a` for `@.a`.
+        // Redis takes `@a` for `@.a`, and `@*` for `@.*`. In `@*2`, the star multiplies.
+        let is_operand_end = |rest: &[u8]| {
+            rest.trim_ascii_start()
+                .first()
+                .is_some_and(|next| b")],=!<>&|.[".contains(next))
+        };
         let first = match self.scanner.rest() {
+            [b'*', rest @ ..] if self.is_in_filter && is_operand_end(rest) => {
+                Some(self.after_dots(false)?)
+            }
             [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_', ..] if self.is_in_filter => {
                 Some(self.after_dots(false)?)
             }
@@ -203,14 +222,15 @@ impl<'p> Parser<'p> {
         Ok(string)
     }
 
-    /// Reads a name in quotes. The module keeps its escapes as they are written.
+    /// Reads a name in quotes. The module keeps escaped quotes and backslashes as they are written. It rejects other
+    /// escapes, so a name with one of them has come from a server that follows the RFC.
     fn quoted_name(&mut self) -> Result<Vec<u8>, PathError> {
         let (written, start) = (self.scanner.rest(), self.scanner.position);
         let name = self.scanner.string()?;
-        if self.rules != Rules::ReplayOfModule {
+        let inside = &written[1..self.scanner.position - start - 1];
+        if self.rules != Rules::ReplayOfModule || !has_only_escapes_of_module(inside) {
             return Ok(name);
         }
-        let inside = &written[1..self.scanner.position - start - 1];
         let after_spaces = inside.iter().skip_while(|byte| **byte == b' ');
         Ok(after_spaces.copied().collect())
     }

@@ -7,7 +7,7 @@ mod standard;
 use super::PathBudget;
 use std::ops::ControlFlow;
 
-use super::{Node, ParsedPath, Path, PathError, PathStep, Rules, Value};
+use super::{Node, ParsedPath, Path, PathError, PathStep, Rules, Value, may_depend_on_rules};
 
 /// Parses JSON, with the parser for the literals of paths.
 fn json(text: &str) -> Value {
@@ -260,6 +260,8 @@ fn a_replayed_write_of_redis_selects_what_its_module_has_and_a_difference_is_not
         ("$.i[?(@.x==@.y)]", "[{'x': 1, 'y': 1}]", true),
         ("$.i[?(@.x!=@.y)]", "[{'x': 1}, {}]", true),
         ("$.i[?(@.*)]", "[{'x': 1}]", true),
+        ("$.i[?(@*)]", "[{'x': 1}]", true),
+        (r"$['\u006e']", "[5]", true),
         ("$.i[?(@.*==1)]", "[{'x': 1}]", true),
         ("$.i[?(@>=$.i[1])]", "[]", true),
         ("$.n[?(@>0)]", "[5]", true),
@@ -275,9 +277,10 @@ fn a_replayed_write_of_redis_selects_what_its_module_has_and_a_difference_is_not
     ] {
         let replayed = select(path, Rules::ReplayOfModule);
         assert_eq!(replayed, Ok((json(matches), is_disputed)), "{path}");
-        let by_rfc = select(path, Rules::Read).unwrap().0;
+        assert!(may_depend_on_rules(path), "{path}");
+        let by_rfc = select(path, Rules::Client).unwrap().0;
         assert_eq!(
-            select(path, Rules::Write),
+            select(path, Rules::Replay),
             Ok((by_rfc, is_disputed)),
             "{path}"
         );
