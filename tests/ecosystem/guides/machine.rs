@@ -1,7 +1,6 @@
 //! A machine on which an operator types commands: a container with Debian, its own systemd and its own address.
 
 use std::cell::{Cell, RefCell};
-use std::env;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,6 +13,7 @@ use dovetail_tests::setup::{checker, installed, subject};
 use dovetail_tests::{Address, Client, SOURCES};
 
 use crate::page::{Block, ensure_shown};
+use crate::replay::previous_release;
 
 /// Precedes the commands of a block. They find the folder and the variables that the last block has left, as in one shell.
 const SESSION: &str = r#"
@@ -46,7 +46,7 @@ pub(crate) struct Machine {
 }
 
 /// The folder of a program that `cargo x setup --guides` has installed.
-fn installed_for_guides(name: &str) -> Result<PathBuf> {
+pub(crate) fn installed_for_guides(name: &str) -> Result<PathBuf> {
     let folder = installed()?.join("guides").join(name);
     ensure!(
         folder.is_dir(),
@@ -59,14 +59,10 @@ impl Machine {
     /// Boots the machine `db1`, `db2` or `db3`. `prepare.sh` says what it has.
     pub(crate) fn boot(number: u8) -> Result<Self> {
         let sources = Path::new(SOURCES);
-        let old_server = match env::var_os("DOVETAIL_OLD_SERVER") {
-            Some(path) => path.into(),
-            None => installed_for_guides("previous-release")?.join("dovetail-server"),
-        };
         let shared = [
             (subject()?, "new/dovetail-server"),
             (checker()?, "new/dovetail-check"),
-            (old_server, "old/dovetail-server"),
+            (previous_release()?, "old/dovetail-server"),
             (sources.join("../server/packaging/debian"), "packaging"),
             (installed_for_guides("rclone")?, "rclone"),
             (installed_for_guides("seaweedfs")?, "seaweedfs"),

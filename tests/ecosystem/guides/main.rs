@@ -17,6 +17,7 @@ mod machine;
 mod members;
 mod moving;
 mod page;
+mod replay;
 mod site;
 mod upgrade;
 

@@ -53,7 +53,7 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
         renew(&folder.join(name), &[&package], "", install)
             .with_context(|| format!("{name}, which needs `micromamba`"))?;
     }
-    previous_release::install(&folder.join("previous-release"))?;
+    previous_release::install(&folder)?;
     renew(&folder.join("debian"), DEBIAN, INSTALL, unpack_debian)
 }
 
