@@ -20,6 +20,7 @@ one_poller! {
     a_write_is_replayed_by_the_rules_of_the_author_that_the_aof_reveals,
     an_ambiguous_write_stops_the_start_until_its_author_is_named,
     the_configuration_shows_which_files_an_earlier_version_can_have_written,
+    an_answer_does_not_count_for_a_write_that_its_server_cannot_have_made,
     the_choice_for_a_single_file_survives_its_move_into_a_directory,
     redis_is_recognized_behind_a_base_file_of_this_version,
     a_client_follows_the_rfc_and_its_writes_survive_in_an_aof_of_redis,
@@ -264,6 +265,20 @@ fn the_configuration_shows_which_files_an_earlier_version_can_have_written(
         aof(REDIS, &records(&[ITEMS, DELETE_EQUAL]))?,
     )?;
     name_author(&refusal, "Redis")
+}
+
+fn an_answer_does_not_count_for_a_write_that_its_server_cannot_have_made(
+    setup: &Setup,
+) -> Result<()> {
+    let increment = timed(&[NAMES, DELETE_NAMES, ITEMS, DELETE_EQUAL]);
+    let refusal = refused(&logging(setup), aof(REDIS, &increment)?)?;
+    name_author(&refusal, "later")?;
+
+    let refusal = refused(&logging(setup), refusal.dir)?;
+    name_author(&refusal, "Redis")?;
+    let server = start_in_dir(&logging(setup), refusal.dir)?;
+    assert_eq!(document(&server, "k")?, BY_REDIS);
+    Ok(())
 }
 
 fn the_choice_for_a_single_file_survives_its_move_into_a_directory(setup: &Setup) -> Result<()> {

@@ -51,18 +51,10 @@ pub(super) struct Evidence {
     has_sync_note: bool,
 
     lookahead: Option<Lookahead>,
-    choice: Choice,
+    /// The authors that the operator has named, in that order. `None` until their file has been looked for.
+    named: Option<Vec<Author>>,
     /// The authors between which the running command could not decide.
     undecided: Vec<Author>,
-}
-
-/// What the operator has chosen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Choice {
-    #[default]
-    Unread,
-    Missing,
-    Made(Author),
 }
 
 impl Evidence {
@@ -126,11 +118,11 @@ impl Evidence {
             .iter()
             .filter(|choice| self.undecided.contains(&choice.0));
         let commands: Vec<_> = choices
-            .map(|(_, word, server)| format!("For {server}, run `echo {word} > {file}`"))
+            .map(|(_, word, server)| format!("For {server}, run `echo {word} >> {file}`"))
             .collect();
         Some(format!(
             "its result depends on which server has written it, and the files do not show that. No file was changed. \
-             Name the server that has last run on these files, and start again. {}",
+             Name the server that was running when this write was made, and start again. {}",
             commands.join(". ")
         ))
     }
@@ -141,12 +133,13 @@ impl Evidence {
         config: &Config,
         is_linearizable: bool,
     ) -> Vec<Author> {
-        if self.choice == Choice::Unread {
-            self.choice = self.read_choice(disk, config);
-        }
+        let first_path = &self.first_path;
+        let named = self
+            .named
+            .get_or_insert_with(|| read_named(first_path, disk, config));
         // A server keeps its configuration in an upgrade, so an earlier Dovetail has written what that asks for. An
         // operator who has named the author knows better.
-        let trusts_config = self.choice == Choice::Missing;
+        let trusts_config = named.is_empty();
 
         let lookahead = self
             .lookahead
@@ -167,26 +160,25 @@ impl Evidence {
             vec![Author::Redis, Author::Early, Author::Dovetail]
         }
     }
+}
 
-    fn read_choice(&self, disk: &SharedDisk, config: &Config) -> Choice {
-        let beside = self.first_path.with_added_extension(CHOICE_EXTENSION);
-        // The first start moves an AOF of Redis 6 from `dir` into a directory of its own.
-        let left_behind = folder(config).join(beside.file_name().unwrap_or_default());
+/// The authors that the operator has named for the AOF that begins with the file `first_path`.
+fn read_named(first_path: &Path, disk: &SharedDisk, config: &Config) -> Vec<Author> {
+    let beside = first_path.with_added_extension(CHOICE_EXTENSION);
+    // The first start moves an AOF of Redis 6 from `dir` into a directory of its own.
+    let left_behind = folder(config).join(beside.file_name().unwrap_or_default());
 
-        let author = [beside, left_behind].iter().find_map(|path| {
-            let mut text = [0; 64];
-            let len = FileSource::open(disk.clone(), path)
-                .ok()?
-                .fill(&mut text)
-                .ok()?;
-            let word = text[..len].trim_ascii();
-            CHOICES
-                .iter()
-                .find(|choice| choice.1.as_bytes() == word)
-                .map(|choice| choice.0)
-        });
-        author.map_or(Choice::Missing, Choice::Made)
+    let mut named = Vec::new();
+    for path in [beside, left_behind] {
+        let mut text = [0; 256];
+        let source = FileSource::open(disk.clone(), &path).ok();
+        let len = source.and_then(|mut source| source.fill(&mut text).ok());
+        for word in text[..len.unwrap_or(0)].split(u8::is_ascii_whitespace) {
+            let choice = CHOICES.iter().find(|choice| choice.1.as_bytes() == word);
+            named.extend(choice.map(|choice| choice.0));
+        }
     }
+    named
 }
 
 /// A second reader of the current file, which finds the checksum lines that follow commands. It never goes back, so it
@@ -268,15 +260,18 @@ impl PersistenceState {
 
     /// See [`Server::choose_author`](dovetail_command::Server::choose_author).
     pub(crate) fn choose_author(&mut self, conn: ConnId, authors: &[Author]) -> Option<Author> {
-        let evidence = &mut self.load.evidence;
-        match evidence.choice {
-            // A replica cannot wait for an operator.
-            _ if conn != LOADER => Some(Author::Dovetail),
-            Choice::Made(author) => Some(author),
-            Choice::Unread | Choice::Missing => {
-                evidence.undecided = authors.to_vec();
-                None
-            }
+        // A replica cannot wait for an operator.
+        if conn != LOADER {
+            return Some(Author::Dovetail);
         }
+
+        // An AOF with several authors can need several answers.
+        let evidence = &mut self.load.evidence;
+        let mut named = evidence.named.iter().flatten().copied();
+        let author = named.find(|author| authors.contains(author));
+        if author.is_none() {
+            evidence.undecided = authors.to_vec();
+        }
+        author
     }
 }
