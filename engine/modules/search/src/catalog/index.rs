@@ -95,8 +95,6 @@ pub(crate) struct Index {
     dialects: Cell<u8>,
     /// When the index was last used, or got a document.
     active_at: Micros,
-    /// The documents for which FILTER could not be evaluated. The index has them, but does not delete their keys.
-    undecided: DocSet,
     /// How many documents the last slice of FT.DROPINDEX DD has left.
     spared: u64,
     is_dropped: bool,
@@ -332,7 +330,6 @@ impl Index {
             uses: 0,
             dialects: Cell::new(0),
             active_at: now,
-            undecided: DocSet::new(),
             spared: u64::MAX,
             is_dropped: false,
             drops_before: 0,
@@ -405,17 +402,12 @@ impl Index {
         }
     }
 
-    /// The documents whose keys go with the index, if it is dropped with DD or is temporary.
-    pub(super) fn deletable_docs(&self) -> DocSet {
-        self.all_docs() - &self.undecided
-    }
-
     /// How many documents may be left after the next slice of FT.DROPINDEX DD. The number falls each time, so the
     /// command ends even if clients keep adding documents.
     pub(super) fn spare_fewer(&mut self) -> u64 {
         self.spared = self
             .spared
-            .min(self.all_docs().difference_len(&self.undecided))
+            .min(self.all_docs().len())
             .saturating_sub(DOOMED_AT_ONCE);
         self.spared
     }
@@ -441,14 +433,10 @@ impl Index {
         let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
         let now_ms = keyspace.peek_db(DB).now_ms();
         let of_key = entry.and_then(|entry| time_of_key(entry, now_ms));
-        let mut verdict = None;
         let put = |entry: Entry<'_>| {
             let budget = RowBudget::default();
-            let source = Source::of(entry, key_type);
-            verdict = source.as_ref().and_then(|it| self.passes_filter(key, it));
-            let is_put = match source {
-                // As for a write in Redis, a key passes unless FILTER is false.
-                Some(source) if verdict != Some(false) => {
+            let is_put = match Source::of(entry, key_type) {
+                Some(source) if self.passes_filter(key, &source) => {
                     let of_fields = next_of_fields(entry, &self.schema, now_ms);
                     let expire_time = of_key.into_iter().chain(of_fields).min();
                     self.put(key, &source, expire_time, buffers, sequence, &budget)
@@ -475,15 +463,6 @@ impl Index {
             self.unread.remove(key);
         }
 
-        if self.schema.filter.is_some()
-            && let Some(doc) = self.documents.doc_of(key)
-        {
-            match verdict {
-                Some(_) => self.undecided.remove(doc),
-                None => self.undecided.insert(doc),
-            };
-        }
-
         // The key is not a document any more. Its old version stays while a query needs it.
         if !matches!(outcome, Ok(true))
             && let Some(doc) = self.documents.doc_of(key)
@@ -493,9 +472,9 @@ impl Index {
         outcome
     }
 
-    /// Whether FILTER is true for the key. `None` if it cannot be evaluated, as when a field is missing.
-    fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> Option<bool> {
-        self.schema.filter.as_ref().map_or(Some(true), |filter| {
+    /// Whether FILTER is true for the key. It is not if it cannot be evaluated, as when a field is missing.
+    fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
+        self.schema.filter.as_ref().is_none_or(|filter| {
             let budget = &RowBudget::default();
             let load = |path: &[u8]| source.load(path, 1, budget).ok().flatten();
             let result = filter.compute(budget, &mut |position| {
@@ -509,7 +488,7 @@ impl Index {
                     None => load(name),
                 }
             });
-            result.ok().map(|value| value.is_true())
+            result.is_ok_and(|value| value.is_true())
         })
     }
 

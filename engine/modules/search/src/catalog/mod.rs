@@ -422,7 +422,7 @@ fn delete_documents(
     spared: u64,
     propagate: fn(&mut Ctx<'_>, &[&[u8]]),
 ) {
-    let docs = index.deletable_docs();
+    let docs = index.all_docs();
     let doomed = docs.iter().zip(spared..docs.len());
     for document in doomed.filter_map(|(doc, _)| index.document(doc)) {
         let key = ctx.keyspace.key(document.key);
