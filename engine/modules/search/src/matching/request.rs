@@ -10,7 +10,7 @@ use crate::arguments::{ABSENT, MALFORMED, bad};
 use crate::budget::refusal;
 use crate::catalog::SharedIndex;
 use crate::query::{self, Expander, Node, Proximity, Query, Reading, Test, metres_in};
-use crate::schema::{Field, KeyType, Schema};
+use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::{Language, utf8_lossy};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
@@ -224,15 +224,6 @@ impl<'a> Request<'a> {
         config: &Directives,
         budget: &Budget,
     ) -> Result<Query, String> {
-        let mut fields = if self.fields.is_empty() {
-            TextFields::MAX
-        } else {
-            0
-        };
-        for name in &self.fields {
-            fields |= field_of(schema, name, "TEXT", "INFIELDS")?.1.text_bit();
-        }
-
         let reading = Reading {
             schema,
             dialect: self.dialect(config),
@@ -241,7 +232,11 @@ impl<'a> Request<'a> {
             is_verbatim: self.is_verbatim,
             expander: self.expander,
             keeps_stop_words: self.keeps_stop_words,
-            fields,
+            fields: if self.fields.is_empty() {
+                TextFields::MAX
+            } else {
+                schema.text_bits(|field| self.fields.contains(&field.name[..]))
+            },
             proximity: self.proximity,
         };
 
@@ -253,8 +248,7 @@ impl<'a> Request<'a> {
                 .filters
                 .iter()
                 .map(|(name, condition)| filter(schema, name, condition));
-            let parts = filters.chain([Ok(root)]).collect::<Result<_, _>>()?;
-            root = Test::And(parts, Proximity::default()).into();
+            root = Test::And(filters.chain([root]).collect(), Proximity::default()).into();
         }
         Ok(Query { root, knn })
     }
@@ -353,28 +347,13 @@ fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
     Ok(Condition::Circle(Point { x, y }, radius * metres))
 }
 
-/// The field that an `option` names, with its position. It must be of the type that the schema calls `kind`.
-fn field_of<'s>(
-    schema: &'s Schema,
-    name: &[u8],
-    kind: &str,
-    option: &str,
-) -> Result<(usize, &'s Field), String> {
-    schema
-        .field(name)
-        .filter(|(_, field)| field.kind.name() == kind)
-        .ok_or_else(|| bad(option, &format!("No {kind} field `{}`", utf8_lossy(name))))
-}
-
-/// The node for FILTER or GEOFILTER.
-fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Result<Node, String> {
-    let (kind, option) = match condition {
-        Condition::Circle(..) => ("GEO", "GEOFILTER"),
-        _ => ("NUMERIC", "FILTER"),
-    };
-    let (field, definition) = field_of(schema, name, kind, option)?;
-    if !definition.is_indexed {
-        return Err(bad(option, "Field has NOINDEX"));
-    }
-    Ok(Test::of_field(field, condition.clone()).into())
+/// The node for FILTER or GEOFILTER. It matches nothing if the schema has no such field of this type.
+fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Node {
+    let field = schema.field(name).filter(|(_, field)| {
+        matches!(
+            (&field.kind, condition),
+            (FieldKind::Numeric, Condition::Range(..)) | (FieldKind::Geo, Condition::Circle(..))
+        ) && field.is_indexed
+    });
+    Test::of_field(field, condition.clone()).into()
 }

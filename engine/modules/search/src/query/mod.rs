@@ -20,7 +20,7 @@ pub(crate) use parser::{has_vectors, parse};
 pub(crate) use ranges::metres_in;
 pub(crate) use vectors::{Reach, Similarity};
 
-use crate::schema::Schema;
+use crate::schema::{Field, Schema};
 use crate::text::Language;
 use dovetail_seam::index::{Condition, Pattern, TextFields};
 
@@ -151,13 +151,13 @@ pub(crate) enum Test {
 }
 
 impl Test {
-    /// The test of `condition` in the field at this position of the schema.
-    pub(crate) const fn of_field(field: usize, condition: Condition) -> Self {
-        Self::Field {
+    /// The test of `condition` in a field that [`Schema::field`] has found. Without a field, nothing matches.
+    pub(crate) fn of_field(found: Option<(usize, &Field)>, condition: Condition) -> Self {
+        found.map_or(Self::Nothing, |(field, _)| Self::Field {
             field,
             condition,
             distance_as: None,
-        }
+        })
     }
 }
 

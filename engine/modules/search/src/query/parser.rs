@@ -147,20 +147,23 @@ impl<'q> Parser<'q> {
     }
 
     /// The field that `name` means, with its position. It must be of the type that the schema calls
-    /// `kind`, and must be indexed.
+    /// `kind`. `None` if the field can match nothing: because it is not indexed, or because it is
+    /// wrong and dialect 1 reports no such errors.
     pub(super) fn field(
         &self,
         name: Token<'_>,
         kind: Option<&str>,
-    ) -> Result<(usize, &'q Field), String> {
+    ) -> Result<Option<(usize, &'q Field)>, String> {
         let problem = match (self.reading.schema.field(&unescape(name.text)), kind) {
             (None, _) => "Unknown field".to_owned(),
             (Some((_, field)), Some(kind)) if kind != field.kind.name() => {
                 format!("Expected a {kind} field")
             }
-            (Some(found), _) if found.1.is_indexed => return Ok(found),
-            (Some(_), _) => "Field has NOINDEX".to_owned(),
+            (found, _) => return Ok(found.filter(|(_, field)| field.is_indexed)),
         };
+        if self.is_dialect_1() {
+            return Ok(None);
+        }
         Err(name.error(&problem))
     }
 
@@ -430,7 +433,8 @@ impl<'q> Parser<'q> {
 
         let mut fields: TextFields = 0;
         for name in names {
-            fields |= self.field(name, Some("TEXT"))?.1.text_bit();
+            let found = self.field(name, Some("TEXT"))?;
+            fields |= found.map_or(0, |(_, field)| field.text_bit());
         }
 
         // Parse the text with these fields as its scope. A nested `@field:` can only narrow it.
@@ -458,7 +462,7 @@ impl<'q> Parser<'q> {
         let name = self.take(&[Kind::Field])?;
         self.require(b')')?;
         match self.field(name, None)? {
-            (field, found) if found.indexes_missing => Ok(Test::Missing { field }),
+            Some((field, found)) if found.indexes_missing => Ok(Test::Missing { field }),
             _ => Err(format!(
                 "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
                 utf8_lossy(name.text)

@@ -109,7 +109,7 @@ impl<'q> Parser<'q> {
 
     /// Asks a field of the type `kind` for `condition`.
     fn condition(&self, name: Token<'_>, kind: &str, condition: Condition) -> Result<Test, String> {
-        Ok(Test::of_field(self.field(name, Some(kind))?.0, condition))
+        Ok(Test::of_field(self.field(name, Some(kind))?, condition))
     }
 
     /// A number after `(` and `-`, which dialect 1 takes in any order.

@@ -76,11 +76,10 @@ impl<'q> Parser<'q> {
 
     /// Parses what follows `@name:{`: tags with `|` between them, and the closing brace.
     pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
-        let (field, definition) = self.field(name, Some("TAG"))?;
-        let case = if definition.is_case_sensitive() {
-            Case::Keep
-        } else {
-            Case::Lower
+        let tag_field = self.field(name, Some("TAG"))?;
+        let case = match tag_field {
+            Some((_, field)) if field.is_case_sensitive() => Case::Keep,
+            _ => Case::Lower,
         };
 
         let mut patterns = Vec::new();
@@ -100,6 +99,9 @@ impl<'q> Parser<'q> {
             self.require(b'}')?;
         }
 
+        let Some((field, definition)) = tag_field else {
+            return Ok(Test::Nothing);
+        };
         if has_empty_literal && !definition.indexes_empty {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }

@@ -87,7 +87,12 @@ impl<'q> Parser<'q> {
             }
         }
 
-        let (field, found) = self.field(name, Some("VECTOR"))?;
+        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
+            return Ok(Query {
+                root: Test::Nothing.into(),
+                knn: None,
+            });
+        };
         let distance_as =
             distance_as.unwrap_or_else(|| [b"__", &found.name[..], b"_score"].concat());
         // Fail if a field or another distance has this name already.
@@ -136,7 +141,9 @@ impl<'q> Parser<'q> {
         }
 
         let radius = self.number(radius)?;
-        let (field, found) = self.field(name, Some("VECTOR"))?;
+        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
+            return Ok(Test::Nothing);
+        };
         let vector = self.vector(found, vector)?;
         if radius < 0.0 {
             return Err(format!(
@@ -149,7 +156,7 @@ impl<'q> Parser<'q> {
             radius,
             epsilon: None,
         };
-        Ok(Test::of_field(field, condition))
+        Ok(Test::of_field(Some((field, found)), condition))
     }
 
     /// Takes the attributes that belong to a range of vectors out of the list. Returns the epsilon.
