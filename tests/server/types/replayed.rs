@@ -95,6 +95,9 @@ fn a_replica_gets_the_effect_that_a_command_has_for_a_client(setup: &Setup) -> R
         "TDIGEST.CREATE digest",
         "PEXPIREAT digest 9999999999999",
         "TDIGEST.MERGE digest 1 digest",
+        "FT.SUGADD names lamp 0 PAYLOAD new",
+        "FT.SUGADD names lantern 5 PAYLOAD old",
+        "FT.SUGADD names lantern -0",
     ] {
         let reply = primary.say(line)?;
         ensure!(!reply.is_error(), "{line}: {reply}");

@@ -16,10 +16,6 @@ const LOGARITHMIC: &str = "O(log(N)) for N suggestions";
 /// The most characters in a prefix.
 const PREFIX_MAX: usize = 99;
 
-const NOT_STORABLE: CmdError = CmdError::fixed(
-    "ERR a suggestion needs a score other than 0, and a text of 1 to 255 characters without NUL",
-);
-
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.sugadd", -4, add)
         .of(Group::Search, SINCE, LOGARITHMIC)
@@ -60,8 +56,10 @@ fn suggestions_of(entry: Entry<'_>) -> Result<&Suggestions, CmdError> {
     boxed(entry).ok_or(CmdError::WrongType)
 }
 
-/// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`. In Redis, the score 0 and a text that is empty or
-/// too long add nothing, but still create the key. So they do in a replayed change, while a client gets an error.
+/// `FT.SUGADD key text score [INCR] [PAYLOAD payload]`. As in Redis, a text that is empty or too long adds
+/// nothing, but still creates the key.
+///
+/// Effects: Redis also ignores the score 0, and so does a replayed command. It is propagated as 1, and an increment of -1.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut increments = false;
     let mut payload = [].as_slice();
@@ -84,18 +82,22 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let text = args.get(2);
     let is_replayed = ctx.replays_records();
-    let change = |suggestions: &mut Suggestions| {
-        let new = match suggestions.get(text) {
+    let mut sets_zero = false;
+    let mut change = |suggestions: &mut Suggestions| {
+        let old = suggestions.get(text);
+        let is_idle = score == 0.0 && (is_replayed || increments && old.is_some());
+        let new = match old {
             Some(old) if increments => old.score + score,
             _ => score,
         };
         if new.is_nan() {
             return Err(invalid());
         }
-        if score != 0.0 && Suggestions::accepts(text) {
-            suggestions.set(text, new, payload);
-        } else if !is_replayed && (!increments || suggestions.get(text).is_none()) {
-            return Err(NOT_STORABLE);
+
+        if !is_idle && Suggestions::accepts(text) {
+            // A replica gets 0 also for -0.
+            suggestions.set(text, if score == 0.0 { 0.0 } else { new }, payload);
+            sets_zero = score == 0.0;
         }
         Ok(suggestions.len())
     };
@@ -110,6 +112,11 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         len = change(&mut suggestions)?;
         let stored = db.put_module(&key, Box::new(suggestions), ExpireTime::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "ft.sugadd");
+    }
+
+    if sets_zero {
+        ctx.propagate_as(&[b"FT.SUGADD", key.bytes, text, b"1", b"PAYLOAD", payload]);
+        ctx.propagate_as(&[b"FT.SUGADD", key.bytes, text, b"-1", b"INCR"]);
     }
     ctx.reply.count(len);
     Ok(())
