@@ -1,7 +1,7 @@
 //! Checks whether one document matches a plan, and computes its score on the way.
 
 use super::distances::Distances;
-use super::plan::{Intersection, Kind, Part, Precision, Term, Union, inverted_index};
+use super::plan::{Intersection, Kind, Part, Precision, Spellings, Term, Union, inverted_index};
 use super::scores::Scoring;
 use super::slop;
 use crate::catalog::{Index, LOOKUP};
@@ -214,14 +214,39 @@ impl Check<'_> {
             let positions = self.scratch.positions.len() - group.first_position;
             self.spend((positions * (all.parts.len() / 4)) as u64)?;
         }
-        let positions = &self.scratch.positions;
-        let lists = &mut self.scratch.lists[group.first_list..];
-        if all.asks_for_positions() && !slop::are_near(positions, lists, all.proximity) {
+        let is_near = if all.spellings.is_empty() {
+            let positions = &self.scratch.positions;
+            let lists = &mut self.scratch.lists[group.first_list..];
+            !all.asks_for_positions() || slop::are_near(positions, lists, all.proximity)
+        } else {
+            self.has_phrase(&all.spellings)
+        };
+        if !is_near {
             return None;
         }
 
         self.merge_positions(&group, needs);
         Some(sum)
+    }
+
+    /// Whether the document has these words in a row, each in one of its spellings.
+    #[cold]
+    fn has_phrase(&mut self, words: &[Spellings]) -> bool {
+        self.steps += 2 * LOOKUP * words.len() as u64;
+        let positions_of = |term: Option<u32>| {
+            let mut positions = Vec::new();
+            if let Some(id) = term {
+                self.index
+                    .text()
+                    .occurrences(self.doc, id, Some(&mut positions));
+            }
+            positions
+        };
+
+        let stretches = words
+            .iter()
+            .map(|word| slop::stretches(&positions_of(word.plain), &positions_of(word.joined)));
+        slop::are_adjacent(stretches)
     }
 
     /// The sum of the scores of the parts that match (their maximum with DISMAX); `None` if none

@@ -5,7 +5,7 @@ use crate::budget::refusal;
 use crate::catalog::{Counter, DENSE, Index, LOOKUP};
 use crate::query::{Node, Proximity, Test};
 use crate::schema::{FieldKind, Schema};
-use crate::text::is_plain_word;
+use crate::text::{JOINED_MARK, is_plain_word};
 use dovetail_command::budget::Budget;
 use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Shape, Steps, TextFields,
@@ -105,6 +105,24 @@ fn is_too_short(pattern: &Pattern, min_prefix: u64) -> bool {
     }
 }
 
+/// The words of `test`, each with its fields, if it is a phrase. Otherwise there are none.
+fn phrase_words(test: &Test) -> Vec<(&[u8], TextFields)> {
+    let Test::And(
+        parts,
+        Proximity {
+            is_phrase: true, ..
+        },
+    ) = test
+    else {
+        return Vec::new();
+    };
+    let words = parts.iter().map(|part| match &part.test {
+        Test::Term(Pattern::Exact(word), fields) => Some((&word[..], *fields)),
+        _ => None,
+    });
+    words.collect::<Option<_>>().unwrap_or_default()
+}
+
 impl Expansion {
     /// Begins the search for the patterns below `root`.
     pub(super) fn of(root: &Node) -> Self {
@@ -118,7 +136,12 @@ impl Expansion {
                         .map(|pattern| (Some(*field), pattern.clone())),
                 );
             }
-            _ => {}
+            _ => {
+                for (word, _) in phrase_words(test) {
+                    let joined = [&[JOINED_MARK], word].concat();
+                    all.patterns.push((None, Pattern::Exact(joined)));
+                }
+            }
         });
         all
     }
@@ -327,6 +350,14 @@ pub(super) struct Intersection {
     pub(super) proximity: Proximity,
     /// The positions of the parts whose candidates are still to be found, the rarest last.
     pub(super) waiting: Vec<usize>,
+    /// For a phrase of which some word is a [joined word](JOINED_MARK) in the index: the terms of each part. Otherwise empty.
+    pub(super) spellings: Vec<Spellings>,
+}
+
+/// The ids of the terms that stand for one word of a phrase.
+pub(super) struct Spellings {
+    pub(super) plain: Option<u32>,
+    pub(super) joined: Option<u32>,
 }
 
 impl Intersection {
@@ -378,6 +409,14 @@ impl Part {
         Self::union(Vec::new(), UnionOf::Alternatives)
     }
 
+    /// The id of its term, if the part is a single one.
+    const fn term_id(&self) -> Option<u32> {
+        match &self.kind {
+            Kind::Word { term, .. } => Some(term.id),
+            _ => None,
+        }
+    }
+
     /// The union of `parts`, without those that match nothing.
     fn union(mut parts: Vec<Self>, members: UnionOf) -> Self {
         parts.retain(|part| !matches!(&part.kind, Kind::Or(union) if union.parts.is_empty()));
@@ -399,7 +438,7 @@ impl Part {
     }
 
     /// The intersection of `parts`. The part with the fewest documents is evaluated first.
-    fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
+    fn intersection(mut parts: Vec<Self>, proximity: Proximity, spellings: Vec<Spellings>) -> Self {
         if !proximity.is_in_order {
             parts.sort_by_key(|part| part.costs.documents);
         }
@@ -414,6 +453,7 @@ impl Part {
             parts,
             proximity,
             waiting,
+            spellings,
         });
         Self::new(kind, rarest.documents, rarest.finding, checking)
     }
@@ -466,10 +506,7 @@ impl Builder<'_> {
                 let documents = self.index.missing(*field).len();
                 Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
             }
-            Test::And(all, proximity) => Part::intersection(
-                all.iter().map(|child| self.part(child)).collect(),
-                *proximity,
-            ),
+            Test::And(all, proximity) => self.intersection(&node.test, all, *proximity),
             Test::Or(any) => {
                 let parts = any.iter().map(|child| self.part(child));
                 Part::union(parts.collect(), UnionOf::Alternatives)
@@ -479,6 +516,29 @@ impl Builder<'_> {
         };
         part.weight *= node.weight;
         part
+    }
+
+    /// The part for `test`, which is the intersection of `all`. A word of a phrase also matches its joined word.
+    fn intersection(&mut self, test: &Test, all: &[Node], proximity: Proximity) -> Part {
+        let words = phrase_words(test).into_iter();
+        let joined: Vec<Part> = words.map(|(_, fields)| self.terms(Some(fields))).collect();
+        let parts: Vec<Part> = all.iter().map(|child| self.part(child)).collect();
+        if joined.iter().all(|part| part.term_id().is_none()) {
+            return Part::intersection(parts, proximity, Vec::new());
+        }
+
+        let either = |(plain, joined): (Part, Part)| {
+            let spellings = Spellings {
+                plain: plain.term_id(),
+                joined: joined.term_id(),
+            };
+            (
+                Part::union(vec![plain, joined], UnionOf::TermsOfOnePattern),
+                spellings,
+            )
+        };
+        let (parts, spellings) = parts.into_iter().zip(joined).map(either).unzip();
+        Part::intersection(parts, proximity, spellings)
     }
 
     /// The part for a `condition` on the numbers, points, shapes or vectors of `field`.

@@ -70,6 +70,29 @@ fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool 
     false
 }
 
+/// The stretches of a document that a word takes, by its `plain` positions and its pairs as a [joined word](crate::text::JOINED_MARK).
+pub(super) fn stretches(plain: &[u32], joined: &[u32]) -> Vec<Range<u32>> {
+    let single = plain.iter().map(|&at| at..at.saturating_add(1));
+    let pairs = joined.as_chunks().0.iter().map(|&[start, end]| start..end);
+    single.chain(pairs).collect()
+}
+
+/// Whether a stretch can be chosen for each word such that it begins where that of the word before ends.
+pub(super) fn are_adjacent(words: impl Iterator<Item = Vec<Range<u32>>>) -> bool {
+    let continuing = |mut earlier: Vec<Range<u32>>, mut later: Vec<Range<u32>>| {
+        earlier.sort_unstable_by_key(|stretch| stretch.end);
+        later.retain(|next| {
+            earlier
+                .binary_search_by_key(&next.start, |stretch| stretch.end)
+                .is_ok()
+        });
+        later
+    };
+    words
+        .reduce(continuing)
+        .is_some_and(|last| !last.is_empty())
+}
+
 /// The number by which some scorers divide the score of a group of `parts` parts: the square root of the sum of the
 /// squared distances between successive lists.
 pub(super) fn slop(positions: &[u32], lists: &[Range<usize>], parts: usize) -> u32 {

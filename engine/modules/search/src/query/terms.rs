@@ -5,6 +5,7 @@ use super::parser::{Parser, Part};
 use super::{Expander, Node, Proximity, Test};
 use crate::text::{self, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, chinese, phonetic, unescape};
 use dovetail_seam::index::{Pattern, TextFields};
+use std::ops::Range;
 
 /// The tokens that stand for one term.
 pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
@@ -173,16 +174,35 @@ impl<'q> Parser<'q> {
             self.spend(SPLIT_STEPS * token.text.len() as u64)?;
         }
 
+        // No document has a stop word, but it can have one joined to the word on the next line.
         let mut all = Vec::new();
-        for span in text::spans(token.text, language) {
-            let mut term = Vec::new();
-            text::normalize(&token.text[span], language, &mut term);
-            self.use_room(term.len())?;
-            if !term.is_empty() {
-                all.push(self.leaf(Pattern::Exact(term)));
+        let mut done = 0;
+        for joined in text::joined_words(token.text) {
+            let words = &token.text[joined.clone()];
+            let is_stop_word = |span: Range<usize>| self.is_stop_word(&text::lower(&words[span]));
+            if text::spans(words, language).any(is_stop_word) {
+                self.push_words(&token.text[done..joined.start], &mut all)?;
+                self.push_word(words, &mut all)?;
+                done = joined.end;
             }
         }
+        self.push_words(&token.text[done..], &mut all)?;
         Ok(phrase_of(all))
+    }
+
+    fn push_words(&self, text: &[u8], phrase: &mut Vec<Node>) -> Result<(), String> {
+        text::spans(text, self.reading.language)
+            .try_for_each(|span| self.push_word(&text[span], phrase))
+    }
+
+    fn push_word(&self, raw: &[u8], phrase: &mut Vec<Node>) -> Result<(), String> {
+        let mut term = Vec::new();
+        text::normalize(raw, self.reading.language, &mut term);
+        self.use_room(term.len())?;
+        if !term.is_empty() {
+            phrase.push(self.leaf(Pattern::Exact(term)));
+        }
+        Ok(())
     }
 
     /// A phrase in dialect 1, where each quote is a token. In the others such a token is a quote that is never closed.

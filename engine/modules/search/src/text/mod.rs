@@ -1,6 +1,7 @@
 //! Text analysis: the tokenizer, stemming, phonetic codes, stop words and synonyms.
 //!
-//! The text index has four kinds of terms: plain ones, stems behind `+`, phonetic codes behind `<`, and groups of synonyms behind `~`.
+//! The text index has five kinds of terms: plain ones, stems behind `+`, phonetic codes behind `<`, groups of synonyms behind `~`, and
+//! [joined words](JOINED_MARK) behind a line feed.
 
 pub(crate) mod chinese;
 mod language;
@@ -16,7 +17,9 @@ pub(crate) use language::Language;
 pub(crate) use lists::{StopWords, Synonyms};
 pub(crate) use peaks::{Bucket, Peaks};
 pub(crate) use terms::{Analysis, Terms, TextField};
-pub(crate) use tokenizer::{is_escapable, is_plain, lower, normalize, spans, tags, unescape};
+pub(crate) use tokenizer::{
+    is_escapable, is_plain, joined_words, lower, normalize, spans, tags, unescape,
+};
 
 /// Stands before a stem.
 pub(crate) const STEM_MARK: u8 = b'+';
@@ -24,10 +27,17 @@ pub(crate) const STEM_MARK: u8 = b'+';
 pub(crate) const PHONETIC_MARK: u8 = b'<';
 /// Stands before the name of a group of synonyms.
 pub(crate) const SYNONYM_MARK: u8 = b'~';
+/// Stands before a joined word: words with only line breaks between them, written as one. Redis indexes them that way, so RedisVL
+/// leaves line breaks out of its phrases. Only phrases look for such a term. It occurs in pairs: at the position of its first
+/// word, and at the position after its last.
+pub(crate) const JOINED_MARK: u8 = b'\n';
 
 /// Whether a term of the text index is a word as it was written, in lower case.
 pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
-    !matches!(word, [STEM_MARK | PHONETIC_MARK | SYNONYM_MARK, ..])
+    !matches!(
+        word,
+        [STEM_MARK | PHONETIC_MARK | SYNONYM_MARK | JOINED_MARK, ..]
+    )
 }
 
 /// The error for `what`, in a build without the cargo feature that it needs.

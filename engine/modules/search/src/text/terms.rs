@@ -2,8 +2,8 @@
 
 use super::peaks::Peaks;
 use super::{
-    Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize,
-    phonetic, spans,
+    JOINED_MARK, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain,
+    joined_words, normalize, phonetic, spans,
 };
 use dovetail_memory::prefetch;
 use dovetail_seam::index::Value;
@@ -108,6 +108,37 @@ impl Terms {
             self.push(self.bytes.len(), field.number, weight);
         }
 
+        let mut done = 0;
+        for joined in joined_words(text) {
+            self.add_words(analysis, field, weight, &text[done..joined.start]);
+            done = joined.end;
+            self.add_joined(analysis, field, weight, &text[joined]);
+        }
+        self.add_words(analysis, field, weight, &text[done..]);
+    }
+
+    /// Adds words that have only line breaks between them, and around them the pair of their [joined word](JOINED_MARK).
+    fn add_joined(&mut self, analysis: &Analysis<'_>, field: TextField, weight: u32, text: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.push(JOINED_MARK);
+        normalize(text, analysis.language, &mut self.bytes);
+        let term = start..self.bytes.len();
+        let hash = hash_of(&self.bytes[start..]);
+        let before_next_word = |position: u32, weight| Occurrence {
+            term: term.clone(),
+            hash,
+            field: field.number,
+            position: position.saturating_add(1),
+            weight,
+        };
+
+        self.occurrences
+            .push(before_next_word(self.position, weight));
+        self.add_words(analysis, field, weight, text);
+        self.occurrences.push(before_next_word(self.position, 0));
+    }
+
+    fn add_words(&mut self, analysis: &Analysis<'_>, field: TextField, weight: u32, text: &[u8]) {
         // Most words need only lower case, which is quicker for the whole text. They stay in this copy.
         let offset = self.bytes.len();
         let is_all_plain = is_plain(text);

@@ -40,7 +40,11 @@ fn a_text_becomes_words_in_lower_case_with_their_stems() {
     for (text, expected) in [
         ("Running the RACE", "running:1 +run:1 race:2"),
         ("don't 3.14 x_y", "don:1 t:2 3:3 14:4 x_y:5"),
-        ("ab\ncd\r\nef\tgh", "ab:1 cd:2 ef:3 gh:4"),
+        (
+            "ab\ncd\r\nef\tgh",
+            "\nabcdef:1 ab:1 cd:2 ef:3 \nabcdef:4 gh:4",
+        ),
+        ("ab.\ncd \nof\nThe\n", "ab:1 cd:2 \nofthe:3 \nofthe:3"),
         ("x\\-y x\\ y f\\g x\\\\ z\\", "x-y:1 x y:2 fg:3 x\\:4 z:5"),
         ("ab\x01c \x02 th\\e d\0e f", "abc:1 d:2 e:3 f:4"),
         ("CAF\u{c9}\u{2014}X", "caf\u{e9}\u{2014}x:1"),

@@ -55,6 +55,35 @@ fn separated(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// Whether a byte is white space that Redis drops, so that the words on both sides become one.
+const fn is_line_break(byte: u8) -> bool {
+    matches!(byte, b'\n'..=b'\r')
+}
+
+/// The stretches of a text in which only line breaks stand between two or more words. Each is one word in Redis.
+pub(crate) fn joined_words(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    // Without an early exit, the compiler tests many bytes at once.
+    let has_line_break = text
+        .iter()
+        .fold(false, |any, &byte| any | is_line_break(byte));
+    let mut words = separated(if has_line_break { text } else { &[] }).peekable();
+    let are_joined =
+        |end: usize, next: &Range<usize>| text[end..next.start].iter().copied().all(is_line_break);
+
+    std::iter::from_fn(move || {
+        loop {
+            let first = words.next()?;
+            let mut end = first.end;
+            while let Some(next) = words.next_if(|next| are_joined(end, next)) {
+                end = next.end;
+            }
+            if end > first.end {
+                return Some(first.start..end);
+            }
+        }
+    })
+}
+
 /// Whether [`normalize`] does no more to the words of `text` than to turn ASCII letters into lower case.
 pub(crate) fn is_plain(text: &[u8]) -> bool {
     // Without an early exit, the compiler tests many bytes at once.
