@@ -28,9 +28,10 @@ const CASES: [(&str, &str, i64); 12] = [
         5,
     ),
     (
-        "TS.CREATE raw RETENTION 10; TS.CREATE sum; TS.CREATERULE raw sum AGGREGATION sum 100; TS.MADD raw 1 1 raw 50 1; TS.ADD raw 49 1",
-        "EVAL return#redis.call('TS.RANGE','raw','-',50) 0",
-        2,
+        "TS.CREATE raw RETENTION 10; TS.CREATE sum; TS.CREATERULE raw sum AGGREGATION sum 100; TS.CREATE avg; \
+         TS.CREATERULE raw avg AGGREGATION avg 100; TS.MADD raw 1 1 raw 95 2 raw 100 1; TS.ADD raw 94 4",
+        "EVAL return(redis.call('TS.GET','sum')[2].ok*1) 0",
+        6,
     ),
     ("BF.RESERVE bloom 0.1 10 UNKNOWN", "EXISTS bloom", 1),
     ("BF.INSERT short CAP 10 I a", "BF.EXISTS short a", 1),

@@ -1,14 +1,17 @@
 //! Time series on replicas, and clients that wait for samples.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dovetail_tests::generate::words;
 use dovetail_tests::replicas::{await_same_offset, quick_replication, start_chain};
 use dovetail_tests::{Client, Setup, one_poller, until};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 one_poller! {
     the_directives_of_a_replica_do_not_change_its_series,
     a_reader_waits_until_it_has_enough_samples,
     a_reader_that_is_unblocked_gets_the_samples_so_far,
+    a_short_retention_does_not_change_a_rollup,
 }
 
 /// Sends `line` for `reader`, and waits until it is blocked. `other` is a client of the same server.
@@ -113,4 +116,71 @@ fn the_directives_of_a_replica_do_not_change_its_series(setup: &Setup) -> Result
     );
     replica.expect("TS.GET a_MAX_10", "*2\r\n:0\r\n+3\r\n")?;
     replica.expect("DBSIZE", ":6\r\n")
+}
+
+/// The values of the rollup `key`, with that of its open bucket.
+fn rollup(client: &mut Client, key: &str) -> Result<Vec<f64>> {
+    let reply = client.call(&["TS.RANGE", key, "-", "+", "LATEST"])?;
+    let rows = reply.items().context("no rows")?.into_iter();
+    rows.map(|row| Ok(row.items().context("no row")?[1].text().parse()?))
+        .collect()
+}
+
+/// The series `short` keeps less than a bucket. Each sample that it accepts also goes to `long`, which keeps everything.
+fn a_short_retention_does_not_change_a_rollup(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let servers = start_chain(&[launch.clone(), launch])?;
+    let mut client = servers[0].client()?;
+    let mut rng = SmallRng::seed_from_u64(1);
+    let all = "min max sum avg count first last range std.p var.s twa countNaN countAll";
+    for aggregator in all.split(' ') {
+        let [short, long] = ["short", "long"].map(|name| format!("{name}:{aggregator}"));
+        for (key, retention) in [(&short, 40), (&long, 0)] {
+            client.pipeline(&[
+                words(&format!(
+                    "TS.CREATE {key} RETENTION {retention} CHUNK_SIZE 48 DUPLICATE_POLICY LAST"
+                )),
+                words(&format!("TS.CREATE {key}:rollup")),
+                words(&format!(
+                    "TS.CREATERULE {key} {key}:rollup AGGREGATION {aggregator} 200"
+                )),
+            ])?;
+        }
+
+        for now in (10..700).step_by(10) {
+            let late = now - rng.random_range(1..10);
+            let replaced = now - 10 * rng.random_range(0..2);
+            for time in [now, late, replaced] {
+                let value = match rng.random_range(0..100) {
+                    0..10 if aggregator.starts_with("count") || aggregator == "avg" => f64::NAN,
+                    number => f64::from(number) / 4.0,
+                };
+                let reply = client.say(&format!("TS.MADD {short} {time} {value}"))?;
+                if reply.items().context("no array")?[0].is_error() {
+                    let is_closed = time / 200 < now / 200;
+                    let may_refuse = match aggregator {
+                        "min" | "max" => time == replaced,
+                        "range" => is_closed || time == replaced,
+                        "avg" | "std.p" | "var.s" | "twa" => is_closed,
+                        _ => false,
+                    };
+                    ensure!(may_refuse, "{aggregator} at {now} refuses {time}: {reply}");
+                } else {
+                    client.say(&format!("TS.ADD {long} {time} {value}"))?;
+                }
+            }
+        }
+
+        let found = rollup(&mut client, &format!("{short}:rollup"))?;
+        let expected = rollup(&mut client, &format!("{long}:rollup"))?;
+        let are_close = |(one, other): (&f64, &f64)| (one - other).abs() < 1e-9;
+        ensure!(
+            found.len() == expected.len() && found.iter().zip(&expected).all(are_close),
+            "{aggregator}: {found:?} and not {expected:?}"
+        );
+    }
+
+    await_same_offset(&[&servers[0], &servers[1]])?;
+    ensure!(client.say("DEBUG DIGEST")? == servers[1].client()?.say("DEBUG DIGEST")?);
+    Ok(())
 }

@@ -353,7 +353,7 @@ fn point_at(before: Sample, after: Sample, time: u64) -> Sample {
 }
 
 /// The area below the line between two points.
-fn trapezoid(left: Sample, right: Sample) -> f64 {
+pub(crate) fn trapezoid(left: Sample, right: Sample) -> f64 {
     (left.value + right.value) * right.time.wrapping_sub(left.time) as f64 / 2.0
 }
 

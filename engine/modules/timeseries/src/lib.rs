@@ -2,7 +2,7 @@
 //!
 //! From the bottom up: `chunk` encodes samples as Redis does in its files, and `samples` keeps a list of chunks.
 //! `aggregate` computes one value from many samples. A `series` adds settings, `labels` and compaction rules
-//! (`rule`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series, and `table`
+//! (`rule`, `fold`) to the samples, and `saved` writes and reads it. `range` evaluates a query on one series, and `table`
 //! joins several results by time. With tiering, chunks leave memory as `pages`, and
 //! a checkpoint has only their `directory`. Only `commands` knows keys, clients and replies.
 
@@ -12,6 +12,7 @@ mod aggregate;
 mod chunk;
 mod commands;
 mod directory;
+mod fold;
 mod labels;
 mod number;
 mod pages;

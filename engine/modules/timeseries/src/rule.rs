@@ -1,7 +1,8 @@
 //! A compaction (downsampling) rule: it aggregates the samples of its series into another series, the destination.
 //!
 //! A rule accumulates the samples of its newest bucket, the open one. The bucket is closed, and its value is due to
-//! the destination, when a sample of a later bucket arrives. A change of older samples computes their bucket anew.
+//! the destination, when a sample of a later bucket arrives. A change of older samples computes their bucket anew,
+//! or is [folded](crate::fold) into it.
 //! Not here: finding and changing the destination, which `commands::links` does.
 
 use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket};

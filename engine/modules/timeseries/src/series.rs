@@ -3,8 +3,8 @@
 //! A rule links two keys: the source has the rule, and the destination names its source. Nothing tells a series that
 //! the other key is gone, so a link counts only while both ends name each other; see `commands::links`.
 
-use crate::aggregate::Aggregator;
 use crate::chunk::Sample;
+use crate::fold::{Change, Fold};
 use crate::labels::{Label, Labels};
 use crate::range::Visible;
 use crate::rule::{Rule, Update};
@@ -126,50 +126,74 @@ impl Series {
         self.samples.len() as u64 * SAMPLE_BYTES
     }
 
-    /// Adds a sample from a client, and passes it to the rules. Returns false if the series is as before.
+    /// The change that `sample` makes, which is not later than the newest one.
+    pub(crate) fn change_by(
+        &self,
+        sample: Sample,
+        policy: DuplicatePolicy,
+    ) -> Result<Change, Refused> {
+        let Sample { time, value } = sample;
+        if time < self.visible().oldest_time() {
+            return Err(Refused::TooOld);
+        }
+        let old = self.samples.get(time);
+        let new = old.map_or(Ok(value), |old| combine(old, value, policy))?;
+        Ok(Change { time, old, new })
+    }
+
+    /// Adds a sample from a client, and passes it to the rules. `folds` is empty, or has an item for each rule. Returns false if
+    /// the series is as before.
     pub(crate) fn add(
         &mut self,
         mut sample: Sample,
         policy: DuplicatePolicy,
+        folds: &[Fold],
         updates: &mut Updates,
     ) -> Result<bool, Refused> {
         let is_appended = self.is_after_newest(sample.time);
         if !is_appended {
-            if sample.time < self.visible().oldest_time() {
-                return Err(Refused::TooOld);
+            let Change { old, new, .. } = self.change_by(sample, policy)?;
+            // With rules, even the same value is a change: each rule computes the bucket again, and may then
+            // include samples that were added before the rule existed.
+            if old.map(f64::to_bits) == Some(new.to_bits()) && self.rules.is_empty() {
+                return Ok(false);
             }
-            if let Some(old) = self.samples.get(sample.time) {
-                sample.value = combine(old, sample.value, policy)?;
-                // With rules, even the same value is a change: each rule computes the bucket again, and may then
-                // include samples that were added before the rule existed.
-                if sample.value.to_bits() == old.to_bits() && self.rules.is_empty() {
-                    return Ok(false);
-                }
-            }
+            sample.value = new;
         }
 
         self.put(sample);
-        for rule in &mut self.rules {
+        for (index, rule) in self.rules.iter_mut().enumerate() {
             let source = Visible::new(&self.samples, self.retention);
-            let update = if is_appended {
-                rule.appended(sample, source)
-            } else {
-                rule.changed(sample.time, source)
+            let update = match folds.get(index) {
+                _ if is_appended => rule.appended(sample, source),
+                None | Some(Fold::Recompute) => rule.changed(sample.time, source),
+                Some(Fold::Open(accumulator)) => {
+                    rule.accumulator = *accumulator;
+                    None
+                }
+                Some(Fold::Closed(update)) => Some(*update),
             };
             updates.extend(update.map(|update| (rule.destination.clone(), update)));
         }
         Ok(true)
     }
 
-    /// Whether a change at `time` would make `rule` compute its bucket again without samples that have passed the retention.
-    pub(crate) fn loses_samples(&self, rule: &Rule, time: u64) -> bool {
+    /// The latest time at which a sample may have passed the retention. The chunk in which the retention begins must be in memory.
+    pub(crate) fn expired_until(&self) -> Option<u64> {
         let oldest = self.visible().oldest_time();
-        let is_bucket_cut = rule.aggregation.bucket_of(time).start < oldest && oldest <= time;
-
-        // `put` never frees the last two chunks, so a series with one chunk still has its first sample.
+        let limit = oldest.checked_sub(1)?;
         let chunks = self.samples.chunks();
-        let is_young = chunks.len() == 1 && chunks[0].first().time >= oldest;
-        is_bucket_cut && !is_young && rule.aggregation.aggregator != Aggregator::Last
+        let index = self.samples.chunk_from(oldest);
+        if chunks.get(index)?.first().time < oldest {
+            let newest = self.samples.first_of(0, limit, Order::NewestFirst);
+            return newest.map(|sample| sample.time);
+        }
+
+        match index.checked_sub(1) {
+            Some(before) => Some(chunks[before].last().time),
+            // `put` never frees the last two chunks, so a series with one chunk still has its first sample.
+            None => (chunks.len() > 1).then_some(limit),
+        }
     }
 
     /// Stores a sample, regardless of policies and rules. Frees the chunks beyond the retention whenever a new chunk

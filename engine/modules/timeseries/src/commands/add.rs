@@ -2,17 +2,22 @@
 //!
 //! The AOF and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
 //! `ts-duplicate-policy` has mattered. They compute the destinations of rules themselves.
+//!
+//! A sample that was [folded](crate::fold) into a bucket also has [`EXPIRED_UNTIL`]. A replayed sample without it makes the rules
+//! compute its bucket from the samples within the retention, because that is what its server has done.
 
-use super::arguments::{after, error, option, parse_span};
+use super::arguments::{Argv, after, error, option, parse_span, parse_time};
 use super::create::{create_for_sample, parse_policy};
 use super::links::{Links, check_destinations_are_here, update_destinations};
-use super::options::{self, Values};
+use super::options::{self, Syntax, Values};
 use super::pages::{self, await_for_deletion, await_for_samples};
 use super::{NO_KEY, edit_series, peek_series};
+use crate::aggregate::Aggregator;
 use crate::chunk::Sample;
+use crate::fold::{Fold, fold};
 use crate::number::parse_value;
 use crate::rule::Rule;
-use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS};
+use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS, Updates};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::budget::{Budget, Limits};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -30,6 +35,30 @@ const INCOMPLETE_BUCKET: CmdError = CmdError::Conflict(
     "ERR TSDB: a compaction rule cannot compute the bucket of this timestamp again, because it begins before the retention period",
 );
 
+/// The option of a propagated sample that has [`Series::expired_until`]. Redis ignores it, and so does a server that gets it from a client.
+const EXPIRED_UNTIL: Syntax = ("EXPIRED_UNTIL", Values::Exactly(1));
+
+/// A sample on its way into a series.
+#[derive(Clone, Copy, Debug)]
+struct Addition {
+    sample: Sample,
+    /// It overrides the duplicate policy of the series.
+    policy: Option<DuplicatePolicy>,
+    /// The value of [`EXPIRED_UNTIL`].
+    expired_until: Option<u64>,
+}
+
+/// What the links of a series mean for a sample.
+#[derive(Debug, Default)]
+struct Plan {
+    /// IGNORE does not apply to the destination of a rule.
+    is_destination: bool,
+    /// See [`Series::add`].
+    folds: Vec<Fold>,
+    /// `None` if there are no `folds`.
+    expired_until: Option<u64>,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Added {
     /// The timestamp for the reply: that of the sample, or of the newest one if IGNORE has dropped the sample.
@@ -37,6 +66,8 @@ struct Added {
     has_changed: bool,
     /// The value of `ts-duplicate-policy`, if the result may depend on it. Replicas then get it with the sample.
     default_policy: Option<DuplicatePolicy>,
+    /// See [`Plan::expired_until`].
+    expired_until: Option<u64>,
 }
 
 /// Parses the timestamp of a new sample; `*` is the present time.
@@ -73,84 +104,146 @@ fn refusal(why: Refused) -> CmdError {
     .into_conflict()
 }
 
-/// Adds a sample to the series at `key`, updates the destinations of its rules, and counts the change. `policy`
-/// overrides the duplicate policy of the series. Returns `None` if the key does not exist.
+impl Addition {
+    fn new(sample: Sample, policy: Option<DuplicatePolicy>, options: Argv<'_>) -> Self {
+        let expired_until =
+            after(options, EXPIRED_UNTIL.0).and_then(|rest| parse_time(rest.first()?));
+        Self {
+            sample,
+            policy,
+            expired_until,
+        }
+    }
+
+    /// The duplicate policy that applies in `series`.
+    fn policy_in(self, series: &Series, default: DuplicatePolicy) -> DuplicatePolicy {
+        self.policy.or(series.policy).unwrap_or(default)
+    }
+
+    /// The time of the newest sample, if the option IGNORE of `series` drops this one.
+    fn ignored_for(self, series: &Series, default: DuplicatePolicy) -> Option<u64> {
+        let applies = self.policy_in(series, default) == DuplicatePolicy::Last;
+        applies.then(|| series.ignores(self.sample))?
+    }
+
+    /// Whether it needs no [`Plan`], so that no other key must be looked up first.
+    fn is_simple(self, series: &Series, default: DuplicatePolicy) -> bool {
+        match self.ignored_for(series, default) {
+            Some(_) => series.source.is_none(),
+            None => series.rules.is_empty() || series.is_after_newest(self.sample.time),
+        }
+    }
+
+    /// Looks at the other ends of the links of the series at `key`. Fails if a rule cannot follow the change.
+    fn plan(self, ctx: &Ctx<'_>, key: &Key<'_>, limits: Limits) -> Result<Plan, CmdError> {
+        let default = ctx.config.timeseries.duplicate_policy;
+        let series = peek_series(ctx.keyspace.peek_db(ctx.db), key)?;
+        let links = Links::of(ctx);
+        if self.ignored_for(series, default).is_some() {
+            return Ok(Plan {
+                is_destination: links.is_destination(key.bytes),
+                ..Plan::default()
+            });
+        }
+
+        // Each rule reads its bucket again. 0 is the number of samples that the command adds before.
+        let time = self.sample.time;
+        let budget = Budget::new(limits);
+        budget.add_input(series.input());
+        budget.spend(series.change_steps(time, 0))?;
+
+        // The last value of a bucket is among the samples that are left.
+        let needs = |rule: &Rule, time_needed: u64| {
+            rule.aggregation.aggregator != Aggregator::Last
+                && rule.aggregation.bucket_of(time).start <= time_needed
+        };
+        let oldest = series.visible().oldest_time();
+        let is_cut =
+            (1..=time).contains(&oldest) && series.rules.iter().any(|rule| needs(rule, oldest - 1));
+        let expired_until = if ctx.replays_records() {
+            self.expired_until
+        } else {
+            is_cut.then(|| series.expired_until()).flatten()
+        };
+        let Some(until) = expired_until else {
+            return Ok(Plan::default());
+        };
+
+        let change = series
+            .change_by(self.sample, self.policy_in(series, default))
+            .map_err(refusal)?;
+        let follow = |rule| match links.destination(key.bytes, rule) {
+            Some(destination) if needs(rule, until) => {
+                fold(rule, change, series.visible(), &destination.samples)
+            }
+            _ => Some(Fold::Recompute),
+        };
+        let folds = series.rules.iter().map(follow).collect::<Option<_>>();
+        Ok(Plan {
+            is_destination: false,
+            folds: folds.ok_or(INCOMPLETE_BUCKET)?,
+            expired_until,
+        })
+    }
+
+    /// Stores the sample, and collects the `updates` of the destinations.
+    fn apply(
+        self,
+        series: &mut Series,
+        default: DuplicatePolicy,
+        plan: &Plan,
+        updates: &mut Updates,
+    ) -> Result<Added, CmdError> {
+        let mut added = Added {
+            time: self.sample.time,
+            has_changed: false,
+            default_policy: None,
+            expired_until: plan.expired_until,
+        };
+        if let Some(time) = self
+            .ignored_for(series, default)
+            .filter(|_| !plan.is_destination)
+        {
+            return Ok(Added { time, ..added });
+        }
+
+        let policy_matters =
+            series.ignore != Ignore::default() || !series.is_after_newest(self.sample.time);
+        let has_own_policy = self.policy.or(series.policy).is_some();
+        added.default_policy = (policy_matters && !has_own_policy).then_some(default);
+        let policy = self.policy_in(series, default);
+        added.has_changed = series
+            .add(self.sample, policy, &plan.folds, updates)
+            .map_err(refusal)?;
+        Ok(added)
+    }
+}
+
+/// Adds a sample to the series at `key`, updates the destinations of its rules, and counts the change. Returns `None` if the key
+/// does not exist.
 fn add_sample(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    sample: Sample,
-    policy: Option<DuplicatePolicy>,
+    addition: Addition,
     limits: Limits,
 ) -> Result<Option<Added>, CmdError> {
     let default = ctx.config.timeseries.duplicate_policy;
     let mut updates = Vec::new();
 
-    let is_replayed = ctx.replays_records();
-
-    // Two cases depend on which links are valid, and that can only be looked up once the series is no longer borrowed. With
-    // `may_ignore`, this also returns true if IGNORE has dropped the sample although the series may be the destination of a
-    // rule. With `guards_buckets`, it fails if any rule would lose samples.
-    let mut add = |series: &mut Series, may_ignore: bool, guards_buckets: bool| {
-        let own = policy.or(series.policy);
-        let policy = own.unwrap_or(default);
-        let mut added = Added {
-            time: sample.time,
-            has_changed: false,
-            default_policy: None,
-        };
-        if may_ignore
-            && policy == DuplicatePolicy::Last
-            && let Some(time) = series.ignores(sample)
-        {
-            return Ok((Added { time, ..added }, series.source.is_some()));
+    let at_once = edit_series(ctx.keyspace.db(ctx.db), key, |series| {
+        let is_simple = addition.is_simple(series, default);
+        is_simple.then(|| addition.apply(series, default, &Plan::default(), &mut updates))
+    });
+    let added = match at_once {
+        Ok(Some(added)) => added?,
+        Ok(None) => {
+            let plan = addition.plan(ctx, key, limits)?;
+            edit_series(ctx.keyspace.db(ctx.db), key, |series| {
+                addition.apply(series, default, &plan, &mut updates)
+            })??
         }
-
-        // A change among the stored samples makes each rule compute its bucket again. Check that
-        // this fits the work budget; 0 is the number of samples that the command adds before.
-        if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
-            let budget = Budget::new(limits);
-            budget.add_input(series.input());
-            budget.spend(series.change_steps(sample.time, 0))?;
-
-            let loses_samples = |rule: &Rule| series.loses_samples(rule, sample.time);
-            if guards_buckets && series.rules.iter().any(loses_samples) {
-                return Err(INCOMPLETE_BUCKET);
-            }
-        }
-
-        let policy_matters =
-            series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
-        added.default_policy = (own.is_none() && policy_matters).then_some(default);
-        added.has_changed = series.add(sample, policy, &mut updates).map_err(refusal)?;
-        Ok::<_, CmdError>((added, false))
-    };
-
-    let db = ctx.keyspace.db(ctx.db);
-    let added = match edit_series(db, key, |series| add(series, true, !is_replayed)) {
-        Ok(Ok((added, false))) => Some(added),
-        // IGNORE does not apply to the destination of a rule.
-        Ok(Ok((added, true))) => (!Links::of(ctx).is_destination(key.bytes)).then_some(added),
-        // A rule without a destination has nothing to lose.
-        Ok(Err(error)) if error == INCOMPLETE_BUCKET => {
-            let series = peek_series(ctx.keyspace.peek_db(ctx.db), key)?;
-            let mut rules = Links::of(ctx).rules_of(key.bytes, series);
-            if rules.any(|rule| series.loses_samples(rule, sample.time)) {
-                return Err(error);
-            }
-            None
-        }
-        Ok(Err(error)) => return Err(error),
         Err(error) if error == NO_KEY => return Ok(None),
         Err(_) => return Err(NOT_A_SERIES),
-    };
-    let added = match added {
-        Some(added) => added,
-        None => {
-            edit_series(ctx.keyspace.db(ctx.db), key, |series| {
-                add(series, false, false)
-            })??
-            .0
-        }
     };
 
     if added.has_changed {
@@ -162,22 +255,39 @@ fn add_sample(
     Ok(Some(added))
 }
 
+/// Propagates `argv`, a command that has `added` a sample.
+fn propagate(ctx: &mut Ctx<'_>, argv: &[&[u8]], added: Added) {
+    match added.expired_until.map(Digits::of_u64) {
+        Some(time) => {
+            ctx.propagate_as(&[argv, &[EXPIRED_UNTIL.0.as_bytes(), time.as_bytes()]].concat())
+        }
+        None => ctx.propagate_as(argv),
+    }
+}
+
 /// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two arguments after the
-/// key.
+/// key. `policy` is that of the request.
 fn propagate_add(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     at: usize,
-    time: u64,
+    added: Added,
     policy: Option<DuplicatePolicy>,
 ) {
-    let digits = Digits::of_u64(time);
+    let digits = Digits::of_u64(added.time);
     let key = args.get(at);
     let time = digits.as_bytes();
     let value = args.get(at + 2);
-    match policy.map(|policy| policy.keyword().as_bytes()) {
-        Some(policy) => ctx.propagate_as(&[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy]),
-        None => ctx.propagate_as(&[b"TS.ADD", key, time, value]),
+    match policy
+        .or(added.default_policy)
+        .map(|policy| policy.keyword().as_bytes())
+    {
+        Some(policy) => propagate(
+            ctx,
+            &[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy],
+            added,
+        ),
+        None => propagate(ctx, &[b"TS.ADD", key, time, value], added),
     }
 }
 
@@ -185,21 +295,29 @@ fn propagate_add(
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let sample = parse_sample(ctx, args, 2)?;
-    let options = options::of_write(ctx, args, 4, &[("ON_DUPLICATE", Values::Exactly(1))])?;
+    let options = options::of_write(
+        ctx,
+        args,
+        4,
+        &[("ON_DUPLICATE", Values::Exactly(1)), EXPIRED_UNTIL],
+    )?;
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
     check_destinations_are_here(ctx, key.bytes)?;
     await_for_samples(ctx, &[(key.bytes, sample.time)])?;
 
+    let addition = Addition::new(sample, policy, &options);
     let limits = ctx.limits();
-    let added = match add_sample(ctx, &key, sample, policy, limits)? {
+    let added = match add_sample(ctx, &key, addition, limits)? {
         Some(added) => added,
         None => {
             create_for_sample(ctx, &key, &options)?;
-            add_sample(ctx, &key, sample, policy, limits)?.ok_or(NO_KEY)?
+            add_sample(ctx, &key, addition, limits)?.ok_or(NO_KEY)?
         }
     };
     if ctx.propagation.is_recording() {
-        propagate_add(ctx, args, 1, sample.time, policy.or(added.default_policy));
+        // The reply has another timestamp if IGNORE has dropped the sample.
+        let time = sample.time;
+        propagate_add(ctx, args, 1, Added { time, ..added }, policy);
     }
     ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
     ctx.reply.unsigned(added.time);
@@ -244,7 +362,8 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let sample = parse_sample(ctx, args, key_index + 1);
         match sample.and_then(|sample| {
             // No limits here, because `charge_samples` has charged all samples.
-            add_sample(ctx, &key, sample, None, Limits::NONE)?.ok_or(NOT_A_SERIES)
+            add_sample(ctx, &key, Addition::new(sample, None, &[]), Limits::NONE)?
+                .ok_or(NOT_A_SERIES)
         }) {
             Ok(added) => {
                 if added.has_changed && ctx.propagation.is_recording() {
@@ -314,11 +433,11 @@ fn charge_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Added)]) {
     if samples
         .iter()
-        .any(|(_, added)| added.default_policy.is_some())
+        .any(|(_, added)| added.default_policy.is_some() || added.expired_until.is_some())
     {
-        // TS.MADD has no option for the policy.
+        // TS.MADD has no options.
         for &(key_index, added) in samples {
-            propagate_add(ctx, args, key_index, added.time, added.default_policy);
+            propagate_add(ctx, args, key_index, added, None);
         }
     } else if !samples.is_empty() {
         let times: Vec<_> = samples
@@ -347,7 +466,12 @@ pub(super) fn increase(
     name: &'static str,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
-    let options = options::of_write(ctx, args, 3, &[("TIMESTAMP", Values::Exactly(1))])?;
+    let options = options::of_write(
+        ctx,
+        args,
+        3,
+        &[("TIMESTAMP", Values::Exactly(1)), EXPIRED_UNTIL],
+    )?;
     let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
         Ok(series) => Some(series.samples.newest().unwrap_or_default()),
         Err(why) if why == NO_KEY => None,
@@ -378,16 +502,24 @@ pub(super) fn increase(
     if newest.is_none() {
         create_for_sample(ctx, &key, &options)?;
     }
-    let sample = Sample { time, value };
+    let addition = Addition::new(
+        Sample { time, value },
+        Some(DuplicatePolicy::Last),
+        &options,
+    );
     let limits = ctx.limits();
-    let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), limits)?;
+    let added = add_sample(ctx, &key, addition, limits)?.ok_or(NO_KEY)?;
 
     let digits = Digits::of_u64(time);
     let step = args.get(2);
     let time = digits.as_bytes();
-    ctx.propagate_as(&[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time]);
+    propagate(
+        ctx,
+        &[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time],
+        added,
+    );
     ctx.notify(EventClasses::MODULE, name, key.bytes);
-    ctx.reply.unsigned(added.ok_or(NO_KEY)?.time);
+    ctx.reply.unsigned(added.time);
     Ok(())
 }
 

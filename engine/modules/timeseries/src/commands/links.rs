@@ -52,6 +52,12 @@ impl<'k> Links<'k> {
                 .is_some_and(|series| series.source.as_deref() == Some(source))
     }
 
+    /// The destination of `rule`, which belongs to the series at the key `source`, if the rule is valid.
+    pub(super) fn destination(self, source: &[u8], rule: &Rule) -> Option<&'k Series> {
+        self.series(&rule.destination)
+            .filter(|_| self.accepts(&rule.destination, source))
+    }
+
     /// The valid rules of `series`, which is stored at the key `name`.
     pub(super) fn rules_of(
         self,

@@ -31,7 +31,12 @@ fn items(text: &str) -> Vec<ModuleItem> {
 
 fn add(series: &mut Series, time: u64, value: f64) -> crate::series::Updates {
     let mut updates = Vec::new();
-    let _added = series.add(Sample { time, value }, DuplicatePolicy::Last, &mut updates);
+    let _added = series.add(
+        Sample { time, value },
+        DuplicatePolicy::Last,
+        &[],
+        &mut updates,
+    );
     updates
 }
 
