@@ -8,8 +8,12 @@ one_poller! {
     a_row_cannot_multiply_its_document,
     the_start_of_a_query_has_a_budget,
     a_query_in_a_transaction_has_a_budget,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_pattern_can_stand_for_all_words_but_not_many_times,
     spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions,
     an_index_cannot_multiply_a_document,
+    a_long_text_can_be_in_several_fields_and_in_the_filter,
+    a_transaction_can_search_an_index_that_it_has_created,
     many_indexes_take_a_key_in_the_background_and_queries_wait,
     a_transaction_finds_its_own_long_writes_in_each_index,
 }
@@ -155,6 +159,17 @@ fn a_query_in_a_transaction_has_a_budget(setup: &Setup) -> Result<()> {
     must(client, &query)
 }
 
+fn a_pattern_can_stand_for_all_words_but_not_many_times(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    must(client, "FT.CREATE i SCHEMA g TAG")?;
+    must(client, &format!("HSET a g {}", times(101_000, "id#,")))?;
+    client.expect("FT.SEARCH i @g:{id*} LIMIT 0 0", "*1\r\n:1\r\n")?;
+    let reply = client.say("FT.SEARCH i @g:{id*|i*} LIMIT 0 0")?;
+    ensure!(reply.text().contains("more than 201000 words"), "{reply}");
+    Ok(())
+}
+
 fn spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions(setup: &Setup) -> Result<()> {
     let (_server, mut client) = limited(setup)?;
     let client = &mut client;
@@ -246,4 +261,39 @@ fn a_transaction_finds_its_own_long_writes_in_each_index(setup: &Setup) -> Resul
     let replies = client.say("EXEC")?.items().unwrap_or_default();
     ensure!(replies[30].encode() == b"*1\r\n:30\r\n", "{}", replies[30]);
     Ok(())
+}
+
+fn a_long_text_can_be_in_several_fields_and_in_the_filter(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    must(
+        client,
+        &format!(
+            "FT.CREATE fields PREFIX 1 a SCHEMA{}",
+            times(8, " big AS f# TAG")
+        ),
+    )?;
+    must(
+        client,
+        "FT.CREATE filter PREFIX 1 b FILTER startswith(@big,'x') SCHEMA n NUMERIC",
+    )?;
+    must(client, &format!("HSET a big {}", "x".repeat(200_000)))?;
+    must(client, &format!("HSET b big {}", "x".repeat(40 << 20)))?;
+    client.expect("FT.SEARCH fields * LIMIT 0 0", "*1\r\n:1\r\n")?;
+    client.expect("FT.SEARCH filter * LIMIT 0 0", "*1\r\n:1\r\n")
+}
+
+fn a_transaction_can_search_an_index_that_it_has_created(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    must(client, &format!("MSET{}", times(10_000, " other:# x")))?;
+    for line in [
+        "MULTI",
+        "FT.CREATE i PREFIX 1 doc: SCHEMA t TEXT",
+        "HSET doc:1 t lamp",
+        "FT.SEARCH i lamp LIMIT 0 0",
+    ] {
+        must(client, line)?;
+    }
+    client.expect("EXEC", "*3\r\n+OK\r\n:1\r\n*1\r\n:1\r\n")
 }

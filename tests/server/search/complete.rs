@@ -64,7 +64,7 @@ fn a_pattern_stands_for_all_its_words(setup: &Setup) -> Result<()> {
 
     let words: Vec<_> = (0..1000).map(|number| format!("w{number}")).collect();
     client.call(&["HSET", "long", "name", &words.join(" ")])?;
-    let reply = client.call(&["FT.SEARCH", "i", &"w* ".repeat(101)])?;
+    let reply = client.call(&["FT.SEARCH", "i", &"w* ".repeat(110)])?;
     let names_cap = reply.text().contains("search-max-prefix-expansions");
     ensure!(reply.is_error() && names_cap, "{reply}");
     Ok(())

@@ -24,7 +24,7 @@ impl Default for RowBudget {
     fn default() -> Self {
         Self {
             paths: PathBudget::default(),
-            steps_per_byte: 4 * STEPS_PER_BYTE,
+            steps_per_byte: 16 * STEPS_PER_BYTE,
             has_document: Cell::new(false),
         }
     }

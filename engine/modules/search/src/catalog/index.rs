@@ -476,7 +476,11 @@ impl Index {
     fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
         self.schema.filter.as_ref().is_none_or(|filter| {
             let budget = &RowBudget::default();
-            let load = |path: &[u8]| source.load(path, 1, budget).ok().flatten();
+            let load = |path: &[u8]| {
+                source
+                    .within(budget, || source.load(path, 1, budget))
+                    .ok()?
+            };
             let result = filter.compute(budget, &mut |position| {
                 let name = filter.properties()[position].as_slice();
                 match self.schema.field(name) {

@@ -85,6 +85,8 @@ const DB: DbIndex = DbIndex(0);
 const STEP: Steps = Steps(2000);
 /// How many such steps a request that waits for an index does in a time slice.
 const STEPS_OF_REQUEST: usize = 10;
+/// The same for a transaction or a script, which fails if they do not suffice. That is about the default `command-max-steps`.
+const STEPS_OF_TRANSACTION: usize = 1250;
 /// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
 /// The work of that scan. The rest, such as large documents, is left to the background.
@@ -263,14 +265,16 @@ impl Catalog {
             return Ok(Progress::More);
         }
 
+        let mut steps = STEPS_OF_REQUEST;
         if !module::may_suspend(ctx) {
             // A transaction or a script cannot wait, and must see its own writes.
             let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
             index.follow_expiry(ctx.keyspace, &mut self.buffers, Steps::ALL);
+            steps = STEPS_OF_TRANSACTION;
         }
 
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
-        let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
+        let outcome = (0..steps).try_for_each(step);
         // Leave the remaining work to the background, even after an error.
         enqueue(&mut self.busy, shared, &mut index);
         outcome?;

@@ -15,8 +15,8 @@ use std::collections::BinaryHeap;
 use std::num::NonZeroU64;
 use std::ops::ControlFlow;
 
-/// The most terms and tags into which a query is expanded.
-const TERMS_MAX: usize = 100_000;
+/// A query may stand for as many terms and tags as its index has, and so many more. Its plan is built in one piece.
+const EXTRA_TERMS_MAX: u64 = 100_000;
 /// The memory of a term in a plan, besides its text and its documents.
 const TERM_BYTES: usize = size_of::<Part>() + size_of::<Rest>();
 /// The steps that each point of a query's polygon adds to the check of a document.
@@ -70,6 +70,8 @@ pub(super) struct Expansion {
     /// See [`narrowed`].
     pass: u8,
     from: Resume,
+    /// The most terms of all patterns; see [`EXTRA_TERMS_MAX`]. 0 until the search has begun.
+    terms_max: u64,
     /// Whether MAXPREFIXEXPANSIONS has left out a term.
     pub(super) is_capped: bool,
 }
@@ -156,6 +158,13 @@ impl Expansion {
         budget: &Budget,
         steps: &mut Steps,
     ) -> Result<Progress, String> {
+        if self.terms_max == 0 {
+            let fields =
+                (0..index.schema().fields.len()).filter_map(|field| index.field_index(field));
+            let terms: u64 = fields.map(|field| field.sizes().terms).sum();
+            self.terms_max = index.text().sizes().terms + terms + EXTRA_TERMS_MAX;
+        }
+
         while let Some((_, pattern)) = self.patterns.get(self.next) {
             // With a cap, some patterns take several passes: the word itself first, then ever more
             // distant terms, so that the cap cuts off the worst. `narrow` is `None` in the last pass.
@@ -168,10 +177,11 @@ impl Expansion {
             } else {
                 self.collect_terms(index, counter, narrow.as_ref(), bounds, budget, steps)?
             };
-            if self.terms.len() > TERMS_MAX {
+            if self.terms.len() as u64 > self.terms_max {
                 return Err(format!(
-                    "The query stands for more than {TERMS_MAX} words. Make it more specific, or set \
-                     search-max-prefix-expansions to search only some of the words"
+                    "The query stands for more than {} words. Make it more specific, or set \
+                     search-max-prefix-expansions to search only some of the words",
+                    self.terms_max
                 ));
             }
 
@@ -240,7 +250,7 @@ impl Expansion {
                 };
                 self.terms.push((self.next, term));
             }
-            if self.terms.len() <= TERMS_MAX {
+            if self.terms.len() as u64 <= self.terms_max {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
