@@ -262,6 +262,11 @@ impl Reducer {
             Function::List | Function::Sample(_) if value.is_nested() => {
                 return Err(CmdError::text(NESTED));
             }
+            Function::List if let Value::List(items) = value => {
+                for item in items.iter() {
+                    state.add_value(self.function, item, context)?;
+                }
+            }
             Function::List | Function::Distinct => {
                 state.add_value(self.function, value, context)?
             }
