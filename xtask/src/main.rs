@@ -72,7 +72,7 @@ enum Task {
         /// Install a Debian with Redis and Valkey, an S3 service and the previous release instead, for the suite `guides`. This needs root.
         #[arg(long, conflicts_with_all = ["programs", "kafka"])]
         guides: bool,
-        /// Install Spring Boot, Redisson, Jedis, Go and its clients instead, for `client-suites failover`.
+        /// Install Spring Boot, Redisson, Jedis and the clients for Go instead, for `client-suites failover`.
         #[arg(long, conflicts_with_all = ["programs", "kafka", "guides"])]
         clients: bool,
     },
@@ -136,7 +136,7 @@ enum Task {
         #[arg(long, value_name = "FOLDER")]
         programs: Option<PathBuf>,
     },
-    /// Run the test suites of client libraries for PHP, Ruby, Perl and Go (needs root on Debian 12). This builds
+    /// Run the test suites of client libraries (needs root, and for some of them Debian 12). This builds
     /// nothing: it tests $DOVETAIL_SERVER, or the server in target/ci.
     ClientSuites {
         /// The clients whose suites to run; all by default.

@@ -12,7 +12,7 @@ fi
 
 RUBYLIB=$(printf '%s:' "$TMPDIR"/redis-*/lib)
 export RUBYLIB PYTHONPATH=$INSTALLED/python PYTHONDONTWRITEBYTECODE=1 NODE_PATH=$INSTALLED/node/node_modules
-export PATH=$LIBRARIES/go/bin:$PATH GOMODCACHE=$LIBRARIES/go-modules GOCACHE=$LIBRARIES/go-cache GOPROXY=off CGO_ENABLED=0
+export GOMODCACHE=$LIBRARIES/go-modules GOCACHE=$LIBRARIES/go-cache GOPROXY=off CGO_ENABLED=0
 mkdir -p php/vendor
 echo "<?php require '$(echo "$TMPDIR"/php-nrk-predis-*)/autoload.php';" >php/vendor/autoload.php
 

@@ -3,7 +3,7 @@
 # `cargo x client-suites` starts each script in its own network and PID namespaces, so the suites can use their fixed
 # ports and no server outlives them. It sets these variables:
 #
-#   PATH     finds the server under test as `redis-server`, and Redis 8.8's `redis-cli`
+#   PATH     finds the server under test as `redis-server`, Redis 8.8's `redis-cli`, and the client's `languages`
 #   TMPDIR   the working directory, in which the archives of the client have just been unpacked
 #   LOGS     the folder for the servers' logs
 #   INSTALLED  the folder into which `cargo x setup` installs redis-py, ioredis and node-redis
@@ -17,6 +17,18 @@ group() {
     printf '\ngroup: %s\n' "$1"
     timeout 15m "${@:2}" || status=$?
     printf '\nexit status: %s\n' "$status"
+}
+
+# junit_group NAME COMMAND...: the same, for a command that writes a JUnit report to $REPORT.
+export REPORT=$TMPDIR/report.xml
+junit_group() {
+    group "$1" python3 "$(dirname "$0")/junit.py" "${@:2}"
+}
+
+# pytest_group NAME ARGUMENT...
+pytest_group() {
+    junit_group "$1" python3 -m pytest --quiet --tb=short --junitxml="$REPORT" \
+        --override-ini=addopts= --override-ini=log_cli=false --override-ini=filterwarnings=ignore "${@:2}"
 }
 
 # await PORT PATTERN COMMAND...: repeats a command until its reply matches the pattern.

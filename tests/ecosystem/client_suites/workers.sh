@@ -4,7 +4,7 @@
 
 programs=$(dirname "$0")/workers
 export PYTHONPATH=$programs:$INSTALLED/programs/python PYTHONDONTWRITEBYTECODE=1
-export NODE_PATH=$INSTALLED/programs/node/node_modules
+export PATH=$INSTALLED/programs/python/interpreter/bin:$PATH NODE_PATH=$INSTALLED/programs/node/node_modules
 
 # The rules of a partition must come before the one that delivers to local addresses.
 ip rule add pref 2 lookup local
@@ -15,5 +15,5 @@ for fault in ${DOVETAIL_FAULTS:-partition crash planned_failover}; do
     cd "$TMPDIR/$fault"
     # The servers and workers end with their PID namespace.
     group "$fault" env LOGS="$LOGS/$fault" unshare --pid --fork --kill-child --mount-proc \
-        "$INSTALLED/programs/python/interpreter/bin/python3" -u "$programs/run.py" "${DOVETAIL_GROUP:-members}" "$fault"
+        python3 -u "$programs/run.py" "${DOVETAIL_GROUP:-members}" "$fault"
 done

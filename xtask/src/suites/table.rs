@@ -17,6 +17,8 @@ pub(crate) enum Program {
     CargoWithChromium,
     /// This program.
     Xtask,
+    /// This program, for suites that create namespaces. Without the right to do that, the suite is not run.
+    XtaskAsRoot,
     /// This program, for suites that need Debian's packages. Without root on Debian 12, the suite is not run.
     XtaskAsDebianRoot,
     /// A cargo that builds with AddressSanitizer.
@@ -256,6 +258,10 @@ const SPILLED: &str = "do clients notice nothing when each value is in a cold st
 /// The question of the suites that run random scripts of operations.
 const OPERATIONS: &str =
     "do restarts, crashes, failovers and swaps of the program end as on Redis?";
+
+/// The question of the suites that run the tests of libraries for search, JSON, time series, sketches and vector sets.
+const MODULE_CLIENTS: &str =
+    "do the clients' own tests for search, JSON and the other modules pass?";
 
 /// The question of the suites that limit the memory and the disk of both servers.
 const SMALL_MACHINE: &str =
@@ -497,6 +503,17 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs(SERVERS)
         .long(),
     target!("clients", "do the client libraries work with it?"),
+    suite("module-clients", MODULE_CLIENTS, one!(XtaskAsRoot, "client-suites redis-py"))
+        .needs(SERVERS)
+        .waits(),
+    suite(
+        "module-clients",
+        MODULE_CLIENTS,
+        one!(XtaskAsRoot, "client-suites redis-py redisvl redis-om langgraph go-redis"),
+    )
+    .needs(SERVERS)
+    .long()
+    .waits(),
     suite(
         "status-page",
         "does the status page tell the truth in a browser, also in an outage and on a phone?",
@@ -735,7 +752,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the test suites of clients for PHP, Ruby, Perl and Go pass, as far as they do with Redis, and do clients follow a failover?",
         &[
             (Program::XtaskAsDebianRoot, "setup --clients"),
-            (Program::XtaskAsDebianRoot, "client-suites"),
+            (Program::XtaskAsDebianRoot, "client-suites phpredis redis-rb perl-redis redigo failover workers"),
         ],
     )
     .needs(&["build", "setup", "setup-programs"])

@@ -263,7 +263,9 @@ impl<'a> Runner<'a> {
             | Program::CargoWithCgroups
             | Program::CargoWithFuse
             | Program::CargoWithChromium => cargo(),
-            Program::Xtask | Program::XtaskAsDebianRoot => Command::new(&self.program),
+            Program::Xtask | Program::XtaskAsRoot | Program::XtaskAsDebianRoot => {
+                Command::new(&self.program)
+            }
             Program::Sanitizer => self.sanitizer(),
             Program::LeakySanitizer => {
                 let mut command = self.sanitizer();
@@ -388,7 +390,8 @@ fn missing(program: Program) -> Option<String> {
         Program::CargoWithChromium => {
             (!is_installed("chromium")).then_some("no chromium on the PATH")
         }
-        Program::XtaskAsDebianRoot => client_suites::missing(),
+        Program::XtaskAsRoot => client_suites::missing_for_namespaces(),
+        Program::XtaskAsDebianRoot => client_suites::missing_for_debian(),
         Program::Miri => (!has_miri()).then_some("no nightly toolchain with Miri"),
     };
     lacking.map(str::to_string)

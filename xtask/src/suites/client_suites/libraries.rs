@@ -2,7 +2,6 @@
 //!
 //! The suite has no network, and compiles its programs itself, because it takes most of them from the guide.
 
-use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -11,13 +10,13 @@ use super::SCRIPTS;
 use crate::install::kafka::maven_install;
 use crate::install::programs::renew;
 use crate::install::setup;
-use crate::workspace::{Workspace, output_of, program, remove_folder, require};
+use crate::workspace::{Workspace, output_of, program, require};
 
 /// Each library for Java gets a folder of its own, because they need different versions of Netty and SLF4J.
 const JAVA: &[(&str, &[&str])] = &[
     ("spring-boot", SPRING_BOOT),
     ("spring-session", SPRING_SESSION),
-    ("redisson", &["org.redisson:redisson:4.8.0"]),
+    ("redisson", &["org.redisson:redisson:4.9.0"]),
     ("jedis", &["redis.clients:jedis:8.0.2"]),
 ];
 const SPRING_BOOT: &[&str] = &[
@@ -47,15 +46,7 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
         renew(&folder.join(name), artifacts, "", maven_install).context(*name)?;
     }
 
-    link_go(&folder.join("go")).context("Go")?;
     build_go_packages(workspace, &folder).context("the libraries for Go")
-}
-
-/// Makes `link` point to the installed Go. The suite's `PATH` has only Debian's, which is too old for go-redis and rueidis.
-fn link_go(link: &Path) -> Result<()> {
-    let root = output_of(&mut program("go", "env GOROOT"))?;
-    remove_folder(link)?;
-    Ok(symlink(root.trim(), link)?)
 }
 
 /// Downloads and compiles the packages, into the caches that `failover.sh` uses.

@@ -1,11 +1,13 @@
-//! `cargo x client-suites`: runs the test suites of client libraries for PHP, Ruby, Perl and Go against a server.
+//! `cargo x client-suites`: runs the test suites of client libraries against a server.
 //!
 //! Shape: each row of [`CLIENTS`] has a script and a list of expected failures in `tests/ecosystem/client_suites`. This module
 //! installs what the script needs and runs it in namespaces of its own. `results` judges its output.
 //! The row `failover` runs the programs of the guide for clients instead, and also needs `cargo x setup` and its `--clients`.
 //! The row `workers` runs job workers through failovers, and needs `cargo x setup --programs`.
 
+mod languages;
 pub(crate) mod libraries;
+mod packages;
 mod results;
 mod sources;
 
@@ -19,7 +21,9 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::install::redis;
 use crate::install::setup::{self, start_afresh};
-use crate::workspace::{Workspace, apt_install, output_of, program};
+use crate::workspace::{Workspace, output_of, program, require};
+use languages::Language;
+use packages::Packages;
 use results::{ResultFormat, Results};
 use sources::Source;
 
@@ -33,8 +37,9 @@ const NAMESPACES: &str = "--net --pid --fork --kill-child --mount-proc";
 struct Client {
     /// The name on the command line, of the script, and of the list of expected failures.
     name: &'static str,
-    /// The packages of Debian 12 that the tests need, separated by spaces.
-    packages: &'static str,
+    packages: Packages,
+    /// The languages that the script takes from the caller's `PATH`. Any other is Debian's, which finds Debian's libraries.
+    languages: &'static [Language],
     sources: &'static [Source],
     format: ResultFormat,
     /// How many tests must pass or fail. Several suites skip tests, and still succeed, if a server does not start.
@@ -43,35 +48,83 @@ struct Client {
 
 const CLIENTS: &[Client] = &[
     Client {
+        name: "redis-py",
+        packages: Packages::Python("redis-py"),
+        languages: &[Language::Python],
+        sources: &[Source::Pypi("redis==8.2.1")],
+        format: results::PLAIN,
+        tests_min: 1070,
+    },
+    Client {
+        name: "redisvl",
+        packages: Packages::Python("frameworks"),
+        languages: &[Language::Python],
+        sources: &[Source::Pypi("redisvl==0.30.0")],
+        format: results::PLAIN,
+        tests_min: 592,
+    },
+    Client {
+        name: "redis-om",
+        packages: Packages::Python("frameworks"),
+        languages: &[Language::Python],
+        sources: &[Source::Pypi("redis-om==1.2.0")],
+        format: results::PLAIN,
+        tests_min: 282,
+    },
+    Client {
+        name: "langgraph",
+        packages: Packages::Python("frameworks"),
+        languages: &[Language::Python],
+        sources: &[],
+        format: results::PLAIN,
+        tests_min: 66,
+    },
+    Client {
+        name: "go-redis",
+        packages: Packages::GoTests("github.com/redis/go-redis/v9@v9.24.1"),
+        languages: &[Language::Python],
+        sources: &[],
+        format: results::PLAIN,
+        tests_min: 399,
+    },
+    Client {
         name: "phpredis",
-        packages: "php-cli php-igbinary php-redis",
-        sources: &[Source::new("bookworm", "php-redis", "5.3.7+4.3.0")],
+        packages: Packages::Debian("php-cli php-igbinary php-redis"),
+        languages: &[],
+        sources: &[Source::debian("bookworm", "php-redis", "5.3.7+4.3.0")],
         format: results::PHPREDIS,
         tests_min: 347,
     },
     Client {
         name: "redis-rb",
-        packages: "ruby ruby-connection-pool ruby-minitest ruby-mocha",
+        packages: Packages::Debian("ruby ruby-connection-pool ruby-minitest ruby-mocha"),
+        languages: &[],
         sources: &[
-            Source::new("trixie", "ruby-redis", "5.3.0"),
-            Source::new("trixie", "ruby-redis-client", "0.22.2"),
-            Source::new("trixie", "ruby-redis-cluster-client", "0.10.0"),
+            Source::debian("trixie", "ruby-redis", "5.3.0"),
+            Source::debian("trixie", "ruby-redis-client", "0.22.2"),
+            Source::debian("trixie", "ruby-redis-cluster-client", "0.10.0"),
         ],
         format: results::MINITEST,
         tests_min: 1278,
     },
     Client {
         name: "perl-redis",
-        packages: "libio-socket-timeout-perl libio-string-perl libparallel-forkmanager-perl libtest-deep-perl \
+        packages: Packages::Debian(
+            "libio-socket-timeout-perl libio-string-perl libparallel-forkmanager-perl libtest-deep-perl \
                    libtest-fatal-perl libtest-sharedfork-perl libtest-tcp-perl libtry-tiny-perl",
-        sources: &[Source::new("bookworm", "libredis-perl", "2.000")],
+        ),
+        languages: &[],
+        sources: &[Source::debian("bookworm", "libredis-perl", "2.000")],
         format: results::TAP,
         tests_min: 283,
     },
     Client {
         name: "redigo",
-        packages: "golang-github-mna-redisc-dev golang-github-stretchr-testify-dev golang-go",
-        sources: &[Source::new(
+        packages: Packages::Debian(
+            "golang-github-mna-redisc-dev golang-github-stretchr-testify-dev golang-go",
+        ),
+        languages: &[],
+        sources: &[Source::debian(
             "trixie",
             "golang-github-gomodule-redigo",
             "1.9.2",
@@ -83,12 +136,19 @@ const CLIENTS: &[Client] = &[
     // password, and 44 counts.
     Client {
         name: "failover",
-        packages: "haproxy libredis-perl nodejs php-cli php-redis python3 python3-async-timeout ruby \
-                   ruby-connection-pool",
+        packages: Packages::Debian(
+            "haproxy libredis-perl php-cli php-redis ruby ruby-connection-pool",
+        ),
+        languages: &[
+            Language::Go,
+            Language::Java,
+            Language::Node,
+            Language::Python,
+        ],
         sources: &[
-            Source::new("trixie", "php-nrk-predis", "2.4.0"),
-            Source::new("trixie", "ruby-redis", "5.3.0"),
-            Source::new("trixie", "ruby-redis-client", "0.22.2"),
+            Source::debian("trixie", "php-nrk-predis", "2.4.0"),
+            Source::debian("trixie", "ruby-redis", "5.3.0"),
+            Source::debian("trixie", "ruby-redis-client", "0.22.2"),
         ],
         format: results::TAP,
         tests_min: 140,
@@ -96,7 +156,8 @@ const CLIENTS: &[Client] = &[
     // Celery, RQ and BullMQ, each with three kinds of fault.
     Client {
         name: "workers",
-        packages: "nodejs python3 python3-async-timeout",
+        packages: Packages::None,
+        languages: &[Language::Node],
         sources: &[],
         format: results::TAP,
         tests_min: 9,
@@ -108,22 +169,26 @@ pub(crate) fn names() -> Vec<&'static str> {
     CLIENTS.iter().map(|client| client.name).collect()
 }
 
-/// What the suites need and this machine does not have.
-pub(crate) fn missing() -> Option<&'static str> {
+/// What the suites with Debian's packages need, and this machine does not have.
+pub(crate) fn missing_for_debian() -> Option<&'static str> {
     // The expected results hold for the interpreters and libraries of this release.
     let release = fs::read_to_string("/etc/debian_version").unwrap_or_default();
     if !release.starts_with("12.") {
         return Some("this system is not Debian 12");
     }
+    missing_for_namespaces()
+}
 
+/// What every suite needs, if this machine does not have it.
+pub(crate) fn missing_for_namespaces() -> Option<&'static str> {
     let attempt = output_of(program("unshare", NAMESPACES).arg("true"));
     attempt.is_err().then_some("no right to create namespaces")
 }
 
 /// Runs the suites of the clients in `chosen`, or of all clients if it is empty.
 pub(crate) fn run(workspace: &Workspace, chosen: &[String]) -> Result<()> {
-    if let Some(missing) = missing() {
-        bail!("the client suites need root on Debian 12: {missing}");
+    if let Some(missing) = missing_for_namespaces() {
+        bail!("the client suites need root: {missing}");
     }
     let server = server(workspace)?;
     let redis = setup::folder(workspace).join("redis88");
@@ -181,12 +246,8 @@ fn test(workspace: &Workspace, client: &Client, server: &Path) -> Result<()> {
 
 /// Installs what is missing, and fills `scratch` with the sources and with a folder `bin` for `PATH`.
 fn prepare(workspace: &Workspace, client: &Client, server: &Path, scratch: &Path) -> Result<()> {
-    let mut packages = vec!["iproute2"];
-    packages.extend(client.packages.split(' '));
-    let states = output_of(program("dpkg-query", "-Wf ${db:Status-Status}\\n").args(&packages));
-    if !states.is_ok_and(|states| states.lines().all(|state| state == "installed")) {
-        apt_install(&packages)?;
-    }
+    require("ip", "iproute2")?;
+    client.packages.install(workspace, client.name)?;
 
     let installed = setup::folder(workspace);
     let bin = scratch.join("bin");
@@ -194,9 +255,12 @@ fn prepare(workspace: &Workspace, client: &Client, server: &Path, scratch: &Path
     symlink(server, bin.join("redis-server"))?;
     let cli = installed.join("redis88/bin/redis-cli");
     symlink(cli, bin.join("redis-cli"))?;
+    for language in client.languages {
+        language.link_into(&bin)?;
+    }
 
     for source in client.sources {
-        source.unpack(&installed.join("debian-sources"), scratch)?;
+        source.unpack(&installed.join("sources"), scratch)?;
     }
     Ok(())
 }
@@ -212,7 +276,6 @@ fn run_script(
     let log = logs.join("output.log");
     let out = File::create(&log)?;
 
-    // The interpreters must be Debian's, because only they find Debian's libraries.
     let path = format!("{}/bin:/usr/bin:/usr/sbin", scratch.display());
     let script = format!("{SCRIPTS}/{}.sh", client.name);
     let mut bash = program("unshare", NAMESPACES);
@@ -237,6 +300,17 @@ mod tests {
     use std::path::Path;
 
     use super::{CLIENTS, SCRIPTS, results};
+    use crate::suites::table::SUITES;
+
+    #[test]
+    fn some_suite_runs_each_client() {
+        let lines = SUITES.iter().flat_map(|suite| suite.lines);
+        let lists = lines.filter_map(|(_, line)| line.strip_prefix("client-suites "));
+        let named: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
+        for client in CLIENTS {
+            assert!(named.contains(&client.name), "{}", client.name);
+        }
+    }
 
     #[test]
     fn each_client_has_a_script_and_a_valid_list() {

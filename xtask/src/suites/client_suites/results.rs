@@ -23,6 +23,9 @@ pub(super) const TAP: ResultFormat =
     ResultFormat(r"(?m)^(?:(?<passed>ok)|not ok) (?<name>\d+)(?<skipped> # skip)?");
 pub(super) const GO: ResultFormat =
     ResultFormat(r"(?m)^ *--- (?:(?<passed>PASS)|(?<skipped>SKIP)|FAIL): (?<name>\S+)");
+/// What our own scripts print, such as `junit.py`.
+pub(super) const PLAIN: ResultFormat =
+    ResultFormat(r"(?m)^result: (?:(?<passed>passed)|(?<skipped>skipped)|failed) (?<name>\S+)$");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -31,7 +34,7 @@ enum Outcome {
     Skipped,
 }
 
-/// How often a listed test fails, also with Redis.
+/// How often a listed test fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frequency {
     Always,
@@ -152,7 +155,7 @@ impl fmt::Display for Results {
 
 #[cfg(test)]
 mod tests {
-    use super::{GO, MINITEST, Outcome, PHPREDIS, Results, TAP, expected_failures};
+    use super::{GO, MINITEST, Outcome, PHPREDIS, PLAIN, Results, TAP, expected_failures};
 
     fn group(text: &str, status: u8) -> String {
         format!("setup\ngroup: g\n{text}\nexit status: {status}\nmore setup\n")
@@ -170,12 +173,14 @@ mod tests {
         let ruby = "T#test_a = 0.01 s = .\nT#test_b = noise\n0.20 s = E\nT#test_c = 0.00 s = S";
         let perl = "ok 1 - a\n    ok 1 - inner\nnot ok 2 - b\nok 3 # skip no server\n1..3";
         let go = "=== RUN   A\n--- PASS: A (0.00s)\n    --- FAIL: B/b (0.10s)\n--- SKIP: C (0.00s)";
+        let plain = "F.\nresult: passed m.a[1]\nresult: failed m.b\nresult: skipped m.c";
 
         for (format, text, names) in [
             (PHPREDIS, php, ["testA", "testB", "testC"]),
             (MINITEST, ruby, ["T#test_a", "T#test_b", "T#test_c"]),
             (TAP, perl, ["1", "2", "3"]),
             (GO, go, ["A", "B/b", "C"]),
+            (PLAIN, plain, ["m.a[1]", "m.b", "m.c"]),
         ] {
             let names = names.map(|name| format!("g/{name}"));
             let outcomes = [Outcome::Passed, Outcome::Failed, Outcome::Skipped];
