@@ -462,6 +462,10 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The options that only tune parts of Redis that this server lacks, and change no result.
+const TUNING_OPTIONS: &str = "BG_INDEX_SLEEP_GAP FORK_GC_CLEAN_THRESHOLD FORK_GC_RETRY_INTERVAL FORK_GC_RUN_INTERVAL \
+    FORKGC_SLEEP_BEFORE_EXIT GCSCANSIZE INDEXER_YIELD_EVERY_OPS MIN_OPERATION_WORKERS UNION_ITERATOR_HEAP VSS_MAX_RESIZE WORKERS";
+
 /// Sets one option of FT.CONFIG. The error is the text for the client.
 fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'static str> {
     let value = arg.unwrap_or_default();
@@ -494,6 +498,12 @@ fn set(config: &mut Search, option: &[u8], arg: Option<&[u8]>) -> Result<(), &'s
         }
         b"DEFAULT_SCORER" => {
             config.default_scorer = Scorer::named(value).ok_or("Invalid default scorer value")?;
+        }
+        name if TUNING_OPTIONS
+            .split(' ')
+            .any(|known| known.as_bytes() == name) =>
+        {
+            at_least(0)?;
         }
         _ => return Err("Invalid option"),
     }
