@@ -12,6 +12,7 @@ one_poller! {
     a_reader_waits_until_it_has_enough_samples,
     a_reader_that_is_unblocked_gets_the_samples_so_far,
     a_short_retention_does_not_change_a_rollup,
+    a_backfill_under_a_daily_rollup_needs_no_budget,
 }
 
 /// Sends `line` for `reader`, and waits until it is blocked. `other` is a client of the same server.
@@ -182,5 +183,28 @@ fn a_short_retention_does_not_change_a_rollup(setup: &Setup) -> Result<()> {
 
     await_same_offset(&[&servers[0], &servers[1]])?;
     ensure!(client.say("DEBUG DIGEST")? == servers[1].client()?.say("DEBUG DIGEST")?);
+    Ok(())
+}
+
+fn a_backfill_under_a_daily_rollup_needs_no_budget(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let madd = |first: u64, count: u64| {
+        let samples: String = (0..count)
+            .map(|n| format!(" raw {} 1", first + 1000 * n))
+            .collect();
+        words(&format!("TS.MADD{samples}"))
+    };
+    client.pipeline(&[
+        words("TS.CREATE raw"),
+        words("TS.CREATE daily"),
+        words("TS.CREATERULE raw daily AGGREGATION count 86400000"),
+        madd(0, 40_000),
+        words("CONFIG SET command-max-steps 1"),
+    ])?;
+
+    let reply = client.call(&madd(1, 20))?;
+    ensure!(!reply.is_error(), "{reply}");
+    ensure!(rollup(&mut client, "daily")? == [40_020.0]);
     Ok(())
 }

@@ -24,7 +24,10 @@ const SAMPLE_BYTES: u64 = 16;
 /// A compressed sample takes at least two bits.
 const SAMPLES_PER_BYTE_MAX: usize = 4;
 /// The most steps for a change in a chunk of the default size, 4096 bytes.
-pub(crate) const USUAL_CHANGE_STEPS: u64 = 2 * 4096 * SAMPLES_PER_BYTE_MAX as u64;
+const USUAL_CHANGE_STEPS: u64 = 2 * 4096 * SAMPLES_PER_BYTE_MAX as u64;
+/// A usual series has so many rules with long buckets, and these have up to a day of one sample per second.
+const USUAL_RULES: usize = 4;
+const USUAL_BUCKET_LEN: usize = 100_000;
 
 /// The option IGNORE: a sample is dropped if it is at most this far from the newest one, in time and in value.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -114,11 +117,25 @@ impl Series {
         // A chunk that is full is split.
         let full = self.samples.chunk_size as usize * SAMPLES_PER_BYTE_MAX;
         let chunk = (stored + added).min(full.max(stored));
-        let buckets = self.rules.iter().map(|rule| {
+        (2 * chunk + self.bucket_lens(time, added).sum::<usize>()) as u64 + self.append_steps()
+    }
+
+    /// The part of [`Self::change_steps`] that goes beyond a usual chunk, and the buckets of usual rules.
+    pub(crate) fn unusual_change_steps(&self, time: u64, added: usize) -> u64 {
+        let mut lens: Vec<usize> = self.bucket_lens(time, added).collect();
+        lens.sort_unstable();
+        let longest = lens.into_iter().rev().take(USUAL_RULES);
+        let usual: usize = longest.map(|len| len.min(USUAL_BUCKET_LEN)).sum();
+        self.change_steps(time, added)
+            .saturating_sub(USUAL_CHANGE_STEPS + usual as u64)
+    }
+
+    /// For each rule, about how many samples it reads for the bucket of `time`.
+    fn bucket_lens(&self, time: u64, added: usize) -> impl Iterator<Item = usize> {
+        self.rules.iter().map(move |rule| {
             let bucket = rule.aggregation.bucket_of(time);
             self.samples.len_around(bucket.start, bucket.last) + added
-        });
-        (2 * chunk + buckets.sum::<usize>()) as u64 + self.append_steps()
+        })
     }
 
     /// The bytes of input that the series counts as in the budget of a command.

@@ -17,7 +17,7 @@ use crate::chunk::Sample;
 use crate::fold::{Fold, fold};
 use crate::number::parse_value;
 use crate::rule::Rule;
-use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS, Updates};
+use crate::series::{Ignore, Refused, Series, Updates};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::budget::{Budget, Limits};
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -416,9 +416,8 @@ fn charge_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
         let steps = match pending.newest {
             // The newest sample is replaced in place.
             Some(newest) if time < newest || (time == newest && !series.rules.is_empty()) => {
-                // Each sample may rewrite a usual chunk, as in Redis: a backfill has no other form.
-                let steps = series.change_steps(time, pending.added);
-                steps.saturating_sub(USUAL_CHANGE_STEPS)
+                // Each sample may cost what is usual, as in Redis: a backfill has no other form.
+                series.unusual_change_steps(time, pending.added)
             }
             _ => series.append_steps(),
         };
