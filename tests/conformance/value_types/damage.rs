@@ -120,7 +120,7 @@ pub fn a_damaged_payload_is_refused_or_gives_a_usable_value(sample: &Sample) {
     let source = Fixture::with(sample);
     let mut fixture = Fixture::empty(sample, 2);
     // A damaged growth factor must not make the changes allocate much.
-    fixture.say("CONFIG SET proto-max-bulk-len 4mb");
+    fixture.say("CONFIG SET proto-max-bulk-len 4mb command-max-memory 4mb");
     let rounds = if sample.is_long {
         by_depth(1, 2)
     } else {

@@ -12,7 +12,7 @@ pub(crate) struct TooLarge;
 impl From<TooLarge> for CmdError {
     fn from(_: TooLarge) -> Self {
         Self::fixed(
-            "ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)",
+            "ERR table exceeds maximum allowed size (what maxmemory or the machine has free, or proto-max-bulk-len for a sketch)",
         )
     }
 }
@@ -25,7 +25,7 @@ impl Limit {
     /// Allows every table for which the system has memory.
     pub(crate) const NONE: Self = Self(u64::MAX);
 
-    /// The limit for the running command: `proto-max-bulk-len`. Commands from the AOF or the primary have none,
+    /// The limit for a sketch in the running command: `proto-max-bulk-len`. Commands from the AOF or the primary have none,
     /// because the directive may have been higher when they first ran.
     pub(crate) fn of(ctx: &Ctx<'_>) -> Self {
         if ctx.replays_records() {
@@ -35,7 +35,12 @@ impl Limit {
         }
     }
 
-    /// The limit for a table that the running command adds to the dataset.
+    /// The limit for a filter that the running command adds to the dataset: the memory that is free.
+    pub(crate) fn of_new_filter(ctx: &mut Ctx<'_>) -> Self {
+        Self(ctx.allocation_limit(Self::NONE.0))
+    }
+
+    /// The limit for the table of a sketch that the running command adds to the dataset.
     pub(crate) fn of_new_table(ctx: &mut Ctx<'_>) -> Self {
         Self(ctx.allocation_limit(Self::of(ctx).0))
     }

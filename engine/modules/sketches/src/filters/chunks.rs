@@ -131,7 +131,7 @@ pub(super) fn load<F: Filter>(
         if sizes.len() > tables_max && !ctx.replays_records() {
             return Err(TOO_MANY_TABLES);
         }
-        let filter = filter.with_tables(&sizes, Limit::of_new_table(ctx))?;
+        let filter = filter.with_tables(&sizes, Limit::of_new_filter(ctx))?;
         put(ctx, key, filter.into_value(), texts.event);
     } else {
         return Err(super::NOT_FOUND);

@@ -49,7 +49,7 @@ pub(super) fn refusal(reason: Refused, format: BloomFormat) -> CmdError {
 /// The limits for the growth of a filter in this format.
 pub(super) fn bounds(ctx: &Ctx<'_>, format: BloomFormat) -> Bounds {
     let bytes = match format {
-        BloomFormat::Redis => ctx.config.limits.proto_max_bulk_len,
+        BloomFormat::Redis => u64::MAX,
         BloomFormat::Valkey => ctx.config.sketches.bf_memory_usage_limit,
     };
     Bounds::of(ctx, bytes, TABLES_MAX)

@@ -178,7 +178,7 @@ fn default_shape(ctx: &Ctx<'_>, capacity: i64) -> Result<Shape, CmdError> {
 
 /// Creates an empty filter at `key`, which does not exist, and propagates its creation.
 fn create(ctx: &mut Ctx<'_>, key: &Key<'_>, shape: Shape) -> Outcome {
-    let filter = Cuckoo::new(shape, Limit::of_new_table(ctx))?;
+    let filter = Cuckoo::new(shape, Limit::of_new_filter(ctx))?;
     stored::create(ctx, key, filter, "cuckoo.reserve");
     Ok(())
 }
@@ -308,7 +308,7 @@ fn add_to_existing(
     // As in Redis, `cf-max-expansions` is checked once for each command, so many items can take a filter beyond it.
     let tables_max = usize::from(ctx.config.sketches.cf_max_expansions);
     let is_limited = origin == Origin::Existing && !ctx.replays_records();
-    let bounds = Bounds::of(ctx, ctx.config.limits.proto_max_bulk_len, tables_limit(ctx));
+    let bounds = Bounds::of(ctx, u64::MAX, tables_limit(ctx));
     let bounds = bounds.within_budget(ctx, key);
     let budget = items.budget(ctx);
 
