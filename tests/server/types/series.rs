@@ -11,7 +11,9 @@ one_poller! {
     the_directives_of_a_replica_do_not_change_its_series,
     a_reader_waits_until_it_has_enough_samples,
     a_reader_that_is_unblocked_gets_the_samples_so_far,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_short_retention_does_not_change_a_rollup,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_backfill_under_a_daily_rollup_needs_no_budget,
 }
 
