@@ -340,8 +340,8 @@ fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
         ("geoshapes_sz_mb", megabytes(stats.shape_bytes)),
         ("records_per_doc_avg", records_per_doc),
         ("bytes_per_record_avg", bytes_per_record),
-        ("offsets_per_term_avg", 0.0),
-        ("offset_bits_per_record_avg", 0.0),
+        ("offsets_per_term_avg", mean(0, inverted.records)),
+        ("offset_bits_per_record_avg", mean(0, inverted.records)),
     ] {
         map.member(key).double(value);
     }
@@ -359,7 +359,10 @@ fn garbage(reply: &mut Reply<'_>) {
         "gc_numeric_trees_missed",
         "gc_blocks_denied",
     ] {
-        map.member(key).double(0.0);
+        // No cycle has run, so there is no average.
+        let is_average = key == "average_cycle_time_ms";
+        map.member(key)
+            .double(if is_average { f64::NAN } else { 0.0 });
     }
     map.end();
 }

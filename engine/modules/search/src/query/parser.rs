@@ -431,18 +431,21 @@ impl<'q> Parser<'q> {
             _ => {}
         }
 
-        let mut fields: TextFields = 0;
-        for name in names {
-            let found = self.field(name, Some("TEXT"))?;
-            fields |= found.map_or(0, |(_, field)| field.text_bit());
-        }
+        let fields = names.into_iter().try_fold(0, |bits: TextFields, name| {
+            let found = self.field(name, Some("TEXT"));
+            found.map(|found| bits | found.map_or(0, |(_, field)| field.text_bit()))
+        });
 
         // Parse the text with these fields as its scope. A nested `@field:` can only narrow it.
         let outer = self.scope;
-        self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
+        self.scope = Some(fields.as_ref().unwrap_or(&0) & outer.unwrap_or(TextFields::MAX));
         let part = self.factor();
         self.scope = outer;
-        Ok(part?.map(|node| Node {
+
+        // As in Redis, an error in the text is reported before a wrong field.
+        let part = part?;
+        fields?;
+        Ok(part.map(|node| Node {
             is_scoped: true,
             ..node
         }))

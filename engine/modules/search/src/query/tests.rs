@@ -109,6 +109,7 @@ fn wrong_fields_are_errors_from_dialect_2_as_in_redis_8() {
 aa @t|zz:bb  ->  -Unknown field at offset 6 near zz
 @t:[1 2]  ->  -Expected a NUMERIC field at offset 0 near t
 @g:aa  ->  -Expected a TEXT field at offset 0 near g
+@g:(@n:[1 2])  ->  -Syntax error at offset 4 near n
 @nn:[1 2]  ->  <empty>";
     check(2, true, table);
     check(1, true, "@zz:{a} @g:aa  ->  INTERSECT { <empty> @NULL:aa }");
