@@ -25,9 +25,9 @@ jobs:
         run: rustup toolchain install
       # Redis 8.8 (the oracle of the differential tests), mdBook and the linters come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Python and Node.js
+      - name: Install Python, Node.js and Java
         run: |
-          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26 openjdk=25 maven
           echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       - uses: actions/cache@v5
         with:

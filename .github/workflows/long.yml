@@ -52,9 +52,9 @@ jobs:
       - name: Install a nightly compiler, for Miri
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Python, Node.js and Go
+      - name: Install Python, Node.js, Java and Go
         run: |
-          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26 go-nocgo=1.27
+          micromamba create --yes --prefix "$RUNNER_TEMP/languages" --channel conda-forge "python=$(cat .python-version)" pip nodejs=26 openjdk=25 maven go-nocgo=1.27
           echo "$RUNNER_TEMP/languages/bin" >>"$GITHUB_PATH"
       # A cgroup that has processes cannot pass a controller on, so the container's processes move one level down.
       - name: Allow memory cgroups in the container

@@ -7,9 +7,14 @@ import pytest
 from rq import Queue, Retry, Worker
 
 
+class BurstWorker(Worker):
+    def subscribe(self):
+        """Takes no commands. With redis-py 8.2, RQ 3.1 can wait a minute for their thread to end, also on Redis."""
+
+
 def work(queue):
     """Runs the jobs that are due, each in a forked child."""
-    Worker([queue], connection=queue.connection).work(burst=True, with_scheduler=True)
+    BurstWorker([queue], connection=queue.connection).work(burst=True, with_scheduler=True)
 
 
 def test_rq_runs_a_scheduled_job_when_it_is_due_and_then_forgets_it(dovetail, dovetail_clock):

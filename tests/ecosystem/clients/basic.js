@@ -64,8 +64,8 @@ async function transactions(redis, other) {
   assert.strictEqual(await redis.get("t"), "9");
 }
 
-async function pubsub(redis) {
-  const listener = connect();
+async function pubsub(redis, protocol) {
+  const listener = connect({ protocol });
   const heard = new Promise((resolve) => {
     const got = [];
     const note = (...parts) => got.push(parts.join(" ")) === 2 && resolve(got);
@@ -76,7 +76,8 @@ async function pubsub(redis) {
   assert.strictEqual(await listener.psubscribe("n*"), 3);
   assert.strictEqual(await redis.publish("news", "hello"), 2);
   assert.deepStrictEqual((await heard).sort(), ["message news hello", "pmessage n* news hello"]);
-  await assert.rejects(listener.get("k"), /subscriber mode/);
+  if (protocol === 2) await assert.rejects(listener.get("k"), /subscriber mode/);
+  else assert.strictEqual(await listener.get("k"), "v");
   await listener.unsubscribe("news", "other");
   await listener.punsubscribe("n*");
   assert.strictEqual(await listener.ping(), "PONG");
@@ -101,7 +102,8 @@ async function main() {
   await basics(redis);
   await pipelines(redis);
   await transactions(redis, other);
-  await pubsub(redis);
+  await pubsub(redis, 2);
+  await pubsub(redis, 3);
   await reconnects(redis);
   redis.disconnect();
   other.disconnect();

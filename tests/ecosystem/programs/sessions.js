@@ -4,7 +4,8 @@
 const assert = require("assert");
 const express = require("express");
 const session = require("express-session");
-const { RedisStore } = require("connect-redis");
+// The package exports only for `import`, which ignores NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis`);
 const { createClient } = require("redis");
 
 const port = Number(process.argv[2]);

@@ -4,6 +4,7 @@ import io
 import json
 import sys
 
+import setuptools  # noqa: F401 (rdbtools imports distutils, which only setuptools still has)
 from rdbtools import JSONCallback, RdbParser
 
 from checks import check, connect

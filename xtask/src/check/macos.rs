@@ -24,7 +24,7 @@ const PROGRAMS: &[&str] = &[
     "dovetail-simulator",
 ];
 
-const ZIG: &[&str] = &["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
+const ZIG: &[&str] = &["ziglang==0.17.1", "cargo-zigbuild==0.25.1"];
 
 /// How a Mach-O program for arm64 begins: magic number, CPU type, CPU subtype, file type.
 const MACH_O_HEADER: [u32; 4] = [0xfeed_facf, 0x0100_000c, 0, 2];

@@ -18,11 +18,12 @@ const TOOLS: &[&str] = &["org.apache.kafka:kafka-tools:4.4.0", LOGGER];
 
 /// Flink, and what its Table API imports. Its other dependencies are large, and only serve functions written in Python.
 const FLINK: &[&str] = &[
+    "python=3.13",
     "--no-deps",
-    "apache-flink==2.3.0",
-    "apache-flink-libraries==2.3.0",
+    "apache-flink==2.4.0",
+    "apache-flink-libraries==2.4.0",
     "cloudpickle==3.1.3",
-    "confluent-kafka==2.16.2",
+    "confluent-kafka==2.17.0",
     "py4j==0.10.9.7",
     "python-dateutil==4.0.0",
     "pytz==2026.6",

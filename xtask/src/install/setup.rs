@@ -15,10 +15,10 @@ use crate::workspace::{
     Workspace, apt_install, is_installed, output_of, program, remove_folder, require,
 };
 
-const REDIS_PY: &str = "8.1.0";
+const REDIS_PY: &str = "8.2.1";
 
 /// The packages for Node, with their versions: ioredis, and node-redis, whose package is called redis.
-const NODE: &[(&str, &str)] = &[("ioredis", "5.8.2"), ("redis", "6.4.0")];
+const NODE: &[(&str, &str)] = &[("ioredis", "6.2.0"), ("redis", "6.4.0")];
 
 /// The folder of Redis and the client libraries: `redis/bin` and `redis88/bin` have the programs, PYTHONPATH contains
 /// `python/`, and `node/` has the `node_modules`.
@@ -62,11 +62,13 @@ pub(crate) fn pip_install(folder: &Path, packages: &[&str]) -> Result<()> {
     run_pip(Path::new("python3"), folder, packages)
 }
 
-/// Like [`pip_install`], for packages that have no build for a current Python. Puts Python 3.12 into `interpreter` beside them.
-pub(crate) fn pip_install_for_old_python(folder: &Path, packages: &[&str]) -> Result<()> {
+/// Like [`pip_install`], for packages that have no build for a current Python. The list begins with an older one from
+/// conda-forge, such as `python=3.13`, which goes into `interpreter` beside them.
+pub(crate) fn pip_install_for_old_python(folder: &Path, list: &[&str]) -> Result<()> {
+    let (python, packages) = list.split_first().context("no version of Python")?;
     start_afresh(folder)?;
     let interpreter = folder.join("interpreter");
-    conda_install(&interpreter, "python=3.12")?;
+    conda_install(&interpreter, python)?;
     run_pip(&interpreter.join("bin/python3"), folder, packages)
 }
 

@@ -14,7 +14,7 @@ use crate::suites::python::{self, PACKAGE};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, run_visibly};
 
 /// maturin packs the wheel. Zig compiles and links against an older C library than this machine has.
-const TOOLS: &[&str] = &["maturin==1.17.2", "ziglang==0.17.1"];
+const TOOLS: &[&str] = &["maturin==1.17.3", "ziglang==0.17.1"];
 
 /// Starts the installed server and gets a reply, with nothing but the wheel.
 const FIRST_REPLY: &str = "import dovetail_db; print(dovetail_db.Server().clock.now())";

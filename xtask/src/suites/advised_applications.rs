@@ -16,7 +16,7 @@ const DEBIAN_PACKAGES: &[&str] = &[
     "ruby-redis",
 ];
 const PYTHON_PACKAGES: &[&str] = &[
-    "Django==5.2.20",
+    "Django==6.1.4",
     "django-cacheops==7.2",
     "dogpile.cache==1.5.0",
     "redis==8.2.1",

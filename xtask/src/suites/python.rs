@@ -21,18 +21,18 @@ const LIBRARIES: &[&str] = &[
     "pyfakefs==6.3.2",
     "pytest==9.2.0",
     "pytest-xdist==3.9.0",
-    "redis==8.1.0",
+    "redis==8.2.1",
     "rq==3.1.0",
     "time-machine==3.6.0",
     // The packages that they need.
     "click==8.5.1",
     "croniter==8.0.1",
-    "deprecated==1.3.1",
+    "deprecated==3.0.1",
     "execnet==2.1.2",
     "iniconfig==2.3.1",
     "packaging==26.4",
     "pluggy==1.7.0",
-    "pygments==2.21.1",
+    "pygments==3.0.0",
     "python-dateutil==4.0.0",
     "typing-extensions==4.16.0",
     "tzdata==2026.6",
@@ -42,7 +42,7 @@ const LIBRARIES: &[&str] = &[
 /// The checkers of types and style, then the packages that they need.
 const LINTERS: &[&str] = &[
     "mypy==2.5.0",
-    "ruff==0.17.8",
+    "ruff==0.17.9",
     // The packages that they need.
     "ast-serialize==0.13.1",
     "librt==0.17.0",
@@ -52,7 +52,7 @@ const LINTERS: &[&str] = &[
 ];
 
 /// What the example for Node imports. The date pins the packages that they need.
-const NODE: &[&str] = &["--before=2026-12-20", "bullmq@6.7.12", "ioredis@5.8.2"];
+const NODE: &[&str] = &["--before=2027-01-10", "bullmq@6.9.14", "ioredis@6.2.0"];
 
 /// Checks the package's style and types, and runs its tests with the programs in `programs`.
 pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<()> {
