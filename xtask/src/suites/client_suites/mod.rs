@@ -111,7 +111,7 @@ const CLIENTS: &[Client] = &[
         name: "perl-redis",
         packages: Packages::Debian(
             "libio-socket-timeout-perl libio-string-perl libparallel-forkmanager-perl libtest-deep-perl \
-                   libtest-fatal-perl libtest-sharedfork-perl libtest-tcp-perl libtry-tiny-perl",
+             libtest-fatal-perl libtest-sharedfork-perl libtest-tcp-perl libtry-tiny-perl",
         ),
         languages: &[],
         sources: &[Source::debian("bookworm", "libredis-perl", "2.000")],
