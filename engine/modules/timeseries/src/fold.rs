@@ -56,7 +56,14 @@ pub(crate) fn fold(
     let new = Some(change.new).filter(|value| aggregator.takes(*value));
     // A rule that was created in the middle of the bucket may have seen only samples that are still there.
     let kept = rest.count + u64::from(old.is_some());
-    if known.count == 0 || has_count(aggregator) && known.count <= kept {
+    let begins_earlier = matches!(
+        known.state,
+        State::Line {
+            has_earlier: true,
+            ..
+        }
+    );
+    if known.count == 0 || has_count(aggregator) && known.count <= kept && !begins_earlier {
         return Some(Fold::Recompute);
     }
 
@@ -162,6 +169,7 @@ fn replace(
     }
 
     // Take the old value out.
+    let next = new.unwrap_or(0.0);
     match (&mut known.state, old) {
         (State::Line { area, last, .. }, _) => {
             let before = rest.before?;
@@ -173,7 +181,7 @@ fn replace(
                 )
             };
             let ((old_area, _), (new_area, end)) = (line(old), line(new));
-            *area = without(*area, old_area)? + new_area;
+            *area = without(*area, old_area, new_area)? + new_area;
             if rest.after.is_none() {
                 *last = Some(end);
             }
@@ -198,12 +206,12 @@ fn replace(
             }
         }
         (State::Value(sum), Some(old)) if aggregator == Aggregator::Sum => {
-            *sum = without(*sum, old)?
+            *sum = without(*sum, old, next)?
         }
         (State::Mean { is_mean: true, .. }, Some(_)) => return None,
-        (State::Mean { sum, .. }, Some(old)) => *sum = without(*sum, old)?,
+        (State::Mean { sum, .. }, Some(old)) => *sum = without(*sum, old, next)?,
         (State::Variance(moments), Some(old)) => {
-            *moments = moments_without(*moments, old, known.count)?
+            *moments = moments_without(*moments, old, next, known.count)?
         }
         _ => {}
     }
@@ -214,22 +222,22 @@ fn replace(
     Some(known)
 }
 
-/// `sum` less `part`, unless the rounding errors of `part` would spoil the rest.
-fn without(sum: f64, part: f64) -> Option<f64> {
+/// `sum` less `part`, unless the rounding errors of `part` would spoil the rest with `next`, which takes its place.
+fn without(sum: f64, part: f64, next: f64) -> Option<f64> {
     let rest = sum - part;
     let is_whole = |number: f64| number.fract() == 0.0 && number.abs() < 1e15;
-    let is_precise =
-        is_whole(sum) && is_whole(part) || part.abs() <= SHRINK_MAX * rest.abs().max(1.0);
+    let is_precise = [sum, part, next].into_iter().all(is_whole)
+        || part.abs() <= SHRINK_MAX * rest.abs().max(next.abs());
     (rest.is_finite() && is_precise).then_some(rest)
 }
 
-/// Undoes the addition of `value` to `moments`, which leaves `count` values.
-fn moments_without(moments: Moments, value: f64, count: u64) -> Option<Moments> {
+/// Undoes the addition of `value` to `moments`, which leaves `count` values. For `next`, see [`without`].
+fn moments_without(moments: Moments, value: f64, next: f64, count: u64) -> Option<Moments> {
     let mean = moments.mean - (value - moments.mean) / count as f64;
     let spread = moments.spread - (value - mean) * (value - moments.mean);
     Some(Moments {
-        sum: without(moments.sum, value)?,
-        squares: without(moments.squares, value * value)?,
+        sum: without(moments.sum, value, next)?,
+        squares: without(moments.squares, value * value, next * next)?,
         mean,
         spread: spread.max(0.0),
     })

@@ -172,8 +172,13 @@ impl Addition {
         let change = series
             .change_by(self.sample, self.policy_in(series, default))
             .map_err(refusal)?;
+        // The line of twa begins at the last sample before the bucket.
+        let has_lost = |rule: &Rule| match rule.aggregation.aggregator {
+            Aggregator::Twa => needs(rule, oldest.saturating_sub(1)),
+            _ => needs(rule, until),
+        };
         let follow = |rule| match links.destination(key.bytes, rule) {
-            Some(destination) if needs(rule, until) => {
+            Some(destination) if has_lost(rule) => {
                 fold(rule, change, series.visible(), &destination.samples)
             }
             _ => Some(Fold::Recompute),
