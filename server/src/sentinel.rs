@@ -17,7 +17,7 @@ use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
 use dovetail_command::CommandTable;
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, invisible};
+use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, invisible, text};
 use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
@@ -70,14 +70,15 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Di
     backends.resolve_parameters(&mut loaded.config)?;
 
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
-    let directives = read_directives(&loaded.taken)?;
+    let main_file = loaded.file.as_ref().map(std::fs::read).transpose()?;
+    let directives = read_directives(&loaded.taken, &main_file.unwrap_or_default())?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
         bail!("{FATAL_HEADLINE}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
     }
     Ok((loaded, directives))
 }
 
-fn read_directives(lines: &[TakenLine]) -> Result<Directives> {
+fn read_directives(lines: &[TakenLine], main_file: &[u8]) -> Result<Directives> {
     // After a failover, the main file has a `monitor` line with the new address. It replaces the included one.
     let monitored: BTreeSet<_> = lines
         .iter()
@@ -96,6 +97,8 @@ fn read_directives(lines: &[TakenLine]) -> Result<Directives> {
         let is_replaced = is_included && name.is_some_and(|name| monitored.contains(&name));
         texts.push(if is_replaced { b"" } else { &line.text });
     }
+    let all = text::lines(main_file).map(|(_, line)| line);
+    texts.extend(all.filter(|line| SentinelConfig::is_our_comment(line)));
 
     match SentinelConfig::read(&texts.join(&b'\n'), &mut is_executable) {
         Ok(config) => Ok(Directives { config, included }),

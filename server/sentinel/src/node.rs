@@ -2,7 +2,7 @@
 //! when they are due, and remembers the replies.
 
 use crate::address::Address;
-use crate::config::Settings;
+use crate::config::{Dispensable, Settings};
 use crate::connections::{ConnectionKind, PendingRequest};
 use crate::hello::{Announcement, HELLO_CHANNEL, Hello};
 use crate::ids::{NodeId, ServerId};
@@ -78,6 +78,8 @@ pub(crate) struct Node {
     pub(crate) is_login_refused: bool,
     /// Whether the server has ever reported the role of a primary.
     pub(crate) was_primary: bool,
+    /// Why the server's silence holds up a failover only for a while; `None` if it may return with data that matter.
+    pub(crate) dispensable: Option<Dispensable>,
 }
 
 /// Says whether a server has restarted or changed its role since its previous INFO reply.
@@ -122,6 +124,7 @@ impl Node {
             is_script_kill_sent: false,
             is_login_refused: false,
             was_primary: false,
+            dispensable: None,
         }
     }
 

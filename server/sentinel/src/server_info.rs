@@ -50,6 +50,8 @@ pub(crate) struct ServerInfo {
     pub(crate) is_loading: bool,
     /// Whether the server has started as a primary, and has not got REPLICAOF NO ONE since. Only Dovetail reports that.
     pub(crate) has_role_from_start: bool,
+    /// Whether the server has neither persistence nor a snapshot. Only Dovetail reports that.
+    pub(crate) restarts_empty: bool,
     /// Replicas with the lowest number are promoted first; 0 means never.
     pub(crate) priority: u32,
     /// The current replication id, and the previous one.
@@ -76,6 +78,7 @@ impl Default for ServerInfo {
             has_keys: false,
             is_loading: false,
             has_role_from_start: false,
+            restarts_empty: false,
             priority: DEFAULT_PRIORITY,
             replication_ids: Default::default(),
             offset: 0,
@@ -101,6 +104,7 @@ impl ServerInfo {
                 "role" if value == "master" => info.role = Some(Role::Primary),
                 "role" if value == "slave" => info.role = Some(Role::Replica),
                 "master_role_origin" => info.has_role_from_start = value == "start",
+                "restarts_empty" => info.restarts_empty = value == "1",
                 "loading" => info.is_loading = value == "1",
                 "master_failover_state" => info.is_handing_over = value != "no-failover",
                 "master_host" => host = value,

@@ -3,8 +3,9 @@
 use crate::group::{Make, NAME, field, start_sentinel};
 use anyhow::{Result, ensure};
 use dovetail_tests::oracle::launch_redis88;
+use dovetail_tests::process::CONFIG_FILE;
 use dovetail_tests::replicas::quick_replication;
-use dovetail_tests::{Info, Launch, Node, until};
+use dovetail_tests::{Info, Launch, Node, eventually, until};
 
 const OK: &str = "+OK\r\n";
 
@@ -118,5 +119,42 @@ fn an_operator_ends_the_wait_with_the_commands_that_the_log_names() -> Result<()
     until("the sentinel names the replica", || {
         client.say(&format!("SENTINEL FAILOVER {NAME}"))?;
         Ok((sentinel.named_primary(NAME)?.port() == replica_port).then_some(()))
+    })
+}
+
+#[test]
+fn a_removed_replica_does_not_keep_a_restarted_cache_down() -> Result<()> {
+    let launch = Make::Dovetail.launch()?.option("save", "");
+    let [mut first, mut second, mut sentinel] = watched_pair(&launch)?;
+    let mut removed = Node::start(&launch)?;
+    removed.follow(first.public_address())?;
+    let note = format!("{NAME} 127.0.0.1 {} no-persistence", removed.port());
+    eventually([&sentinel], || {
+        let file = std::fs::read_to_string(sentinel.dir().join(CONFIG_FILE))?;
+        ensure!(file.contains(&note), "{file}");
+        Ok(())
+    })?;
+    sentinel.stop()?;
+    removed.stop()?;
+
+    // Both restart empty, and the named primary follows the other server.
+    first.restart()?;
+    second.restart()?;
+    first.follow(second.public_address())?;
+
+    // redis-sentinel can use the file in between.
+    for make in [Make::Redis, Make::Dovetail] {
+        let launch = Launch::bare(&make.program()?).reuse(CONFIG_FILE);
+        sentinel.set_launch(&launch.flag("sentinel"));
+        sentinel.restart()?;
+        sentinel.run("SENTINEL FLUSHCONFIG")?;
+    }
+    sentinel.run("SENTINEL DEBUG INFO-PERIOD 200 TILT-TRIGGER 600000")?;
+    sentinel.run(&format!(
+        "SENTINEL SET {NAME} quorum 1 failover-timeout 3000"
+    ))?;
+    eventually([&sentinel], || {
+        ensure!(sentinel.named_primary(NAME)?.port() == second.port());
+        Ok(())
     })
 }

@@ -10,6 +10,7 @@ use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
 
 const SECOND: Micros = Micros::from_secs(1);
 const MINUTE: Micros = Micros::from_secs(60);
+const WITH_AOF: [&str; 4] = [SOON[0], SOON[1], SOON[2], "appendonly yes"];
 
 /// Servers and sentinels after a failover from the first server. Each server restarts with its first configuration.
 struct FailedOver {
@@ -20,7 +21,11 @@ struct FailedOver {
 
 impl FailedOver {
     fn new(cluster: &mut Cluster, count: usize) -> Result<Self, String> {
-        let monitored = MonitoredGroup::without_clients(cluster, count, &SOON);
+        Self::with(cluster, count, &SOON)
+    }
+
+    fn with(cluster: &mut Cluster, count: usize, lines: &[&str]) -> Result<Self, String> {
+        let monitored = MonitoredGroup::without_clients(cluster, count, lines);
         let (path, disks) = (ServerProgram::config_file(), &monitored.group.disks);
         let first_configs: Vec<_> = disks.iter().filter_map(|disk| disk.peek(&path)).collect();
 
@@ -40,6 +45,13 @@ impl FailedOver {
             first,
             successor,
         })
+    }
+
+    /// The replica that has never been the primary.
+    fn third(&self) -> NodeId {
+        let mut servers = self.monitored.group.servers.iter().copied();
+        let third = servers.find(|it| ![self.first, self.successor].contains(it));
+        third.expect("there are three")
     }
 
     /// Restarts all servers and sentinels, except that the `late` ones stay down.
@@ -109,6 +121,51 @@ fn the_wait_ends_as_soon_as_the_last_server_answers_and_is_empty() {
 }
 
 #[test]
+fn a_silent_replica_without_persistence_is_awaited_only_for_the_failover_timeout() {
+    run_more(1, 40, &|cluster| {
+        let group = FailedOver::new(cluster, 3)?;
+        let monitored = &group.monitored;
+        for sentinel in &monitored.sentinels {
+            let timeout = ["SENTINEL", "SET", NAME, "failover-timeout", "70000"];
+            assert_eq!(cluster.ask(*sentinel, &timeout), Some(Value::ok()));
+        }
+        group.reboot(cluster, &[group.third()]);
+        cluster.run_for(MINUTE);
+        assert!(!is_named(cluster, monitored, group.first));
+
+        monitored.await_primary(cluster, SECOND.times(30), &|server| server == group.first)
+    });
+}
+
+#[test]
+fn a_silent_replica_with_persistence_is_awaited_unless_a_primary_has_served_without_it() {
+    run_more(1, 40, &|cluster| {
+        let group = FailedOver::with(cluster, 3, &WITH_AOF)?;
+        let (monitored, third) = (&group.monitored, group.third());
+        cluster.kill(third, CrashKind::Process);
+        cluster.run_for(SECOND.times(3));
+        group.reboot(cluster, &[third]);
+        monitored.await_primary(cluster, MINUTE, &|server| server == group.first)
+    });
+
+    run_more(1, 40, &|cluster| {
+        let group = FailedOver::with(cluster, 3, &WITH_AOF)?;
+        let (monitored, third) = (&group.monitored, group.third());
+        // It has been left behind once, but has caught up since.
+        cluster.kill(third, CrashKind::Process);
+        cluster.run_for(SECOND.times(3));
+        cluster.start(third);
+        cluster.run_for(SECOND.times(3));
+
+        group.reboot(cluster, &[third]);
+        cluster.run_for(MINUTE);
+        assert!(is_named(cluster, monitored, group.successor));
+        assert!(!is_named(cluster, monitored, group.first));
+        Ok(())
+    });
+}
+
+#[test]
 fn an_operator_needs_both_commands_for_a_server_that_has_started_as_a_primary() {
     run_more(1, 40, &|cluster| {
         let group = FailedOver::new(cluster, 2)?;
@@ -131,8 +188,7 @@ fn a_sync_with_an_empty_server_does_not_make_a_replica_eligible() {
         let group = FailedOver::new(cluster, 3)?;
         let monitored = &group.monitored;
         let servers = &monitored.group.servers;
-        let third = servers[1..].iter().find(|it| **it != group.successor);
-        let third = *third.expect("there are three");
+        let third = group.third();
         cluster.ask(group.successor, &["SET", "order", "paid"]);
 
         // The third server copies the first, and is then told to follow a primary from which it gets nothing.

@@ -16,6 +16,10 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     snapshots(view, out);
     let is_unsaved = persistence.is_resync_unsaved(view.ctx.config);
     out.put("full_sync_unsaved", u8::from(is_unsaved));
+    // By this, a sentinel knows that it need not wait for the server's return.
+    if !persistence.has_files(view.ctx.config) {
+        out.put("restarts_empty", 1);
+    }
     rewrites(view, out);
     if persistence.keeps_aof() {
         log(view, out);

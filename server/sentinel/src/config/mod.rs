@@ -1,12 +1,14 @@
 //! The lines of the configuration file that begin with `sentinel`: the user's settings, and the state that
 //! must survive a restart.
 
+mod dispensable;
 mod file;
 mod included;
 mod read;
 mod settings;
 mod write;
 
+pub(crate) use dispensable::Dispensable;
 pub(crate) use file::ConfigFile;
 pub use included::Included;
 pub use read::LineError;
@@ -14,6 +16,7 @@ pub(crate) use settings::{Settings, names_script, span, value_args};
 
 use crate::address::Address;
 use settings::ErrorText;
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 /// The options of SENTINEL CONFIG GET and SET.
@@ -57,6 +60,8 @@ pub(crate) struct PrimaryConfig {
     /// The last epoch in which this sentinel voted on who leads a failover of this primary.
     pub(crate) leader_epoch: u64,
     pub(crate) replicas: Vec<Address>,
+    /// The replicas that hold up a failover only for a while if they are silent.
+    pub(crate) dispensable: BTreeMap<Address, Dispensable>,
     /// Id and address of the other sentinels that watch the primary.
     pub(crate) peers: Vec<(String, Address)>,
 }
@@ -71,6 +76,7 @@ impl PrimaryConfig {
             config_epoch: 0,
             leader_epoch: 0,
             replicas: Vec::new(),
+            dispensable: BTreeMap::new(),
             peers: Vec::new(),
         }
     }

@@ -84,6 +84,9 @@ impl Config {
                 }
             }
         }
+        for (_, line) in lines(file) {
+            config.read_comment(line);
+        }
         config.raise_epoch();
         Ok(config)
     }

@@ -4,11 +4,14 @@
 //! An empty replica is promoted only if every other server answers and has no keys. An operator overrules that with
 //! REPLICAOF NO ONE on the replica, followed by SENTINEL FAILOVER.
 //!
+//! Sentinels never forget a replica, so one that was removed would keep the group down for good. A silent replica is therefore
+//! awaited only for `failover-timeout` if it is [`Dispensable`]. A silent primary is always awaited.
+//!
 //! A replica with stale data, or those of another server, is treated in the same way.
 
 use super::{Group, Replica};
+use crate::config::Dispensable;
 use crate::ids::{ReplicaId, ServerId};
-use crate::node::Node;
 use crate::server_info::Role;
 use crate::state::SentinelState;
 
@@ -16,6 +19,8 @@ use crate::state::SentinelState;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
     Silent,
+    /// It is silent and dispensable, and `failover-timeout` has not passed yet.
+    Awaited,
     Loading,
     HasKeys,
 }
@@ -24,6 +29,7 @@ impl Evidence {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Silent => "does not answer",
+            Self::Awaited => "does not answer, and is awaited for failover-timeout",
             Self::Loading => "is loading",
             Self::HasKeys => "has keys",
         }
@@ -72,26 +78,65 @@ impl Group {
         self.servers()
             .into_iter()
             .filter(|server| *server != ServerId::Replica(replica))
-            .find_map(|server| Some((server, self.evidence_of_data(self.node(server), state)?)))
+            .find_map(|server| Some((server, self.evidence_of_data(server, state)?)))
     }
 
-    /// Whether every server has shown what data it has.
+    /// Whether every server that is awaited has shown what data it has.
     pub(crate) fn have_all_answered(&self, state: &SentinelState) -> bool {
-        self.nodes().all(|node| {
-            let evidence = self.evidence_of_data(node, state);
+        self.servers().into_iter().all(|server| {
+            let evidence = self.evidence_of_data(server, state);
             matches!(evidence, None | Some(Evidence::HasKeys))
         })
     }
 
-    fn evidence_of_data(&self, node: &Node, state: &SentinelState) -> Option<Evidence> {
+    fn evidence_of_data(&self, server: ServerId, state: &SentinelState) -> Option<Evidence> {
+        let node = self.node(server);
+        let silence = node.unanswered_for(state);
         // `is_up` would not do: a primary that reports the role of a replica is down, although it answers.
-        let answers = node.unanswered_for(state) <= self.settings.down_after;
-        if !answers || !node.has_current_info(state) {
+        let answers = silence <= self.settings.down_after;
+        if !answers && server != ServerId::Primary && node.dispensable.is_some() {
+            (silence <= self.settings.failover_timeout).then_some(Evidence::Awaited)
+        } else if !answers || !node.has_current_info(state) {
             Some(Evidence::Silent)
         } else if node.server_info.is_loading {
             Some(Evidence::Loading)
         } else {
             node.server_info.has_keys.then_some(Evidence::HasKeys)
+        }
+    }
+
+    /// Updates which servers are dispensable, after `server` has replied to INFO.
+    pub(super) fn note_dispensable(&mut self, server: ServerId, state: &mut SentinelState) {
+        let node = self.node_mut(server);
+        let restarts_empty = node.server_info.restarts_empty;
+        let reason = restarts_empty.then_some(Dispensable::NoPersistence);
+        let has_changed = std::mem::replace(&mut node.dispensable, reason) != reason;
+        if server == ServerId::Primary {
+            self.note_left_behind(state);
+        } else if has_changed {
+            state.file.note_change();
+        }
+    }
+
+    /// Marks the replicas that are down although the primary serves.
+    fn note_left_behind(&mut self, state: &mut SentinelState) {
+        let info = &self.primary.server_info;
+        if info.role != Some(Role::Primary) || info.is_loading {
+            return;
+        }
+
+        for Replica { node, .. } in self.replicas.values_mut() {
+            // Then only this sentinel cannot reach it.
+            let is_in_use = |listed| state.is_same(listed, &node.address);
+            let reason = match node.dispensable {
+                Some(Dispensable::NoPersistence) => continue,
+                _ if info.replicas.iter().any(is_in_use) => None,
+                _ if node.is_up() => continue,
+                _ => Some(Dispensable::LeftBehind),
+            };
+            if std::mem::replace(&mut node.dispensable, reason) != reason {
+                state.file.note_change();
+            }
         }
     }
 }

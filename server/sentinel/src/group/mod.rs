@@ -9,7 +9,7 @@ pub(crate) use selection::{Occasion, Selection};
 pub(crate) use unsupported_mode::UNSUPPORTED_MODE;
 
 use crate::address::Address;
-use crate::config::{PrimaryConfig, Settings};
+use crate::config::{Dispensable, PrimaryConfig, Settings};
 use crate::connections::PendingRequest;
 use crate::hello::Announcement;
 use crate::ids::{NodeId, PrimaryId, ReplicaId, ServerId};
@@ -145,12 +145,13 @@ impl Group {
     }
 
     /// Adds a replica, announces it, and connects to it.
-    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) {
+    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) -> ServerId {
         let id = ReplicaId(state.next_id());
         self.add_replica(id, address, state.time());
         self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), state);
         state.file.note_change();
         self.maintain(ServerId::Replica(id), false, state);
+        ServerId::Replica(id)
     }
 
     /// Closes the connections to all servers.
@@ -179,17 +180,24 @@ impl Group {
         let text = format!("{} {from} {new}", self.name);
         self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
 
-        let replicas = self.replicas.values();
-        let mut others: Vec<Address> = replicas
-            .map(|replica| replica.node.address.clone())
+        // The new primary serves without the servers that are down now.
+        let others: Vec<_> = self
+            .replicas
+            .values()
+            .map(|replica| &replica.node)
+            .chain([&self.primary])
+            .filter(|node| !state.is_same(&node.address, to))
+            .map(|node| {
+                let left_behind = (!node.is_up()).then_some(Dispensable::LeftBehind);
+                (node.address.clone(), node.dispensable.or(left_behind))
+            })
             .collect();
-        others.push(old.clone());
-        others.retain(|address| !state.is_same(address, to));
 
         self.restart_at(to.clone(), state);
         self.maintain(ServerId::Primary, false, state);
-        for address in others {
-            self.discover_replica(address, state);
+        for (address, dispensable) in others {
+            let replica = self.discover_replica(address, state);
+            self.node_mut(replica).dispensable = dispensable;
         }
     }
 }
@@ -461,6 +469,7 @@ impl Group {
             ServerId::Primary => {}
             ServerId::Replica(id) => self.note_sync(id, state),
         }
+        self.note_dispensable(server, state);
         self.check_mode(state);
         true
     }
@@ -502,6 +511,10 @@ impl Group {
             if let Some(event) = note_sdown(&mut node.sdown_since, is_down, state.time()) {
                 node.is_script_kill_sent = false;
                 self.emit(event, server, state);
+                // The reply shows whether the primary serves without this replica.
+                if is_down && server != ServerId::Primary {
+                    self.primary.send_info(state);
+                }
             }
         }
     }

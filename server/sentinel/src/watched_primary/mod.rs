@@ -40,7 +40,10 @@ impl WatchedPrimary {
         let now = state.time();
         let mut group = Group::new(PrimaryId(state.next_id()), config, now);
         for address in &config.replicas {
-            group.add_replica(ReplicaId(state.next_id()), address.clone(), now);
+            let id = ReplicaId(state.next_id());
+            group.add_replica(id, address.clone(), now);
+            let node = group.node_mut(ServerId::Replica(id));
+            node.dispensable = config.dispensable.get(address).copied();
         }
 
         let mut election = Election::new(config.leader_epoch);
@@ -74,7 +77,8 @@ impl WatchedPrimary {
     pub(crate) fn to_config(&self, peers: &Peers) -> PrimaryConfig {
         let group = &self.group;
         let address = self.current_address();
-        let others = group.nodes().map(|node| &node.address);
+        let replicas = || group.nodes().filter(|node| node.address != *address);
+        let dispensable = replicas().filter_map(|it| Some((it.address.clone(), it.dispensable?)));
         let voters = self.election.views.keys().map(|id| &peers.by_id()[id]);
         let entry = |peer: &Peer| (peer.run_id.clone(), peer.node.address.clone());
         PrimaryConfig {
@@ -83,7 +87,8 @@ impl WatchedPrimary {
             settings: group.settings().clone(),
             config_epoch: group.config_epoch,
             leader_epoch: self.election.own_vote.epoch,
-            replicas: others.filter(|other| *other != address).cloned().collect(),
+            replicas: replicas().map(|node| node.address.clone()).collect(),
+            dispensable: dispensable.collect(),
             peers: voters.map(entry).collect(),
         }
     }
