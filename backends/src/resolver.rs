@@ -138,7 +138,9 @@ fn answer(rows: &Rows, name: &str, address: Option<IpAddr>) {
     }
 }
 
-fn resolve_with_system(name: &str) -> Option<IpAddr> {
+/// Looks up `name`, and blocks until the system has answered.
+#[must_use]
+pub fn resolve_with_system(name: &str) -> Option<IpAddr> {
     let found = (name, 0).to_socket_addrs().ok()?;
     // Prefer IPv4: servers listen on IPv6 only where an operator has configured it.
     let addresses: Vec<IpAddr> = found.map(|found| found.ip()).collect();

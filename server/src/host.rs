@@ -18,7 +18,7 @@ use dovetail_backends::disk::disk_call;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::{PollerEntry, choose};
-use dovetail_backends::resolver::{Answer, Resolver};
+use dovetail_backends::resolver::{Answer, Resolver, resolve_with_system};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::cpus::{self, Part};
 use dovetail_backends::sys::memory::MappedPages;
@@ -38,7 +38,7 @@ use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
 use dovetail_seam::poller::Switchable as _;
 use std::alloc::Layout;
 use std::cell::RefCell;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -519,6 +519,10 @@ impl NetworkHost for ServerHost {
             Ok(endpoint) => Lookup::Known(endpoint),
             Err(_) => resolve(&mut self.resolver, name, port),
         }
+    }
+
+    fn resolve_own_name(&mut self, name: &str) -> Option<IpAddr> {
+        resolve_with_system(name)
     }
 
     fn schedule_notice(&mut self, notice: BusyNotice) {

@@ -7,13 +7,14 @@ use crate::error::Error;
 use crate::logging::Log;
 use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
+use dovetail_backends::resolver::resolve_with_system;
 use dovetail_backends::sys::socket::{self, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
 use dovetail_base::{Endpoint, ListenerId, ListenerPurpose, Micros};
 use dovetail_config::{Addresses, BusPortError, Config};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::SystemError;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd as _, RawFd};
 use std::path::PathBuf;
 
@@ -76,9 +77,8 @@ impl Bind {
         if let Ok(ip) = ip {
             return Ok(SocketAddr::new(ip, port));
         }
-        let found = (self.host.as_str(), port).to_socket_addrs().ok();
-        let first = found.and_then(|mut addrs| addrs.next());
-        first.ok_or_else(|| "Name or service not known".to_owned())
+        let ip = resolve_with_system(&self.host).ok_or("Name or service not known")?;
+        Ok(SocketAddr::new(ip, port))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::logging::Log;
 use crate::tls::OutgoingFailures;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::poller::PollerEntry;
-use dovetail_backends::resolver::Resolver;
+use dovetail_backends::resolver::{Resolver, resolve_with_system};
 use dovetail_backends::sys::process::CpuScope;
 use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
@@ -68,6 +68,8 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Di
         SentinelConfig::is_ours,
     )?;
     backends.resolve_parameters(&mut loaded.config)?;
+    let source = &mut loaded.config.network.bind_source_addr;
+    source.resolve(resolve_with_system);
 
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
     let main_file = loaded.file.as_ref().map(std::fs::read).transpose()?;

@@ -506,23 +506,40 @@ impl Setting for CommandMemory {
     }
 }
 
-/// The local address of outgoing connections; `None` lets the system choose it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SourceAddress(pub Option<IpAddr>);
+/// The local address of outgoing connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceAddress {
+    /// `None` lets the system choose it.
+    pub ip: Option<IpAddr>,
+    /// The host name, if one was given in place of the address.
+    name: Option<String>,
+}
+
+impl SourceAddress {
+    /// Finds the address of the host name with `look_up`, unless it is known.
+    pub fn resolve(&mut self, look_up: impl FnOnce(&str) -> Option<IpAddr>) {
+        self.ip = self.ip.or_else(|| look_up(self.name.as_ref()?));
+    }
+}
 
 impl Setting for SourceAddress {
     fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let arg = single(argv)?;
-        if arg.is_empty() {
-            return Ok(Self(None));
+        let text = String::from_utf8_lossy(arg);
+        let ip = text.parse().ok();
+        if ip.is_some() || arg.is_empty() {
+            return Ok(Self { ip, name: None });
         }
-        let address = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
-        let why = ConfigError::Invalid("argument must be an IP address of this machine, or empty");
-        address.map(|address| Self(Some(address))).ok_or(why)
+
+        let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._".contains(byte);
+        let why = "argument must be an IP address or a host name of this machine, or empty";
+        ConfigError::unless(arg.iter().all(fits), why)?;
+        let name = Some(text.into_owned());
+        Ok(Self { ip, name })
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        let text = self.0.map(|address| address.to_string());
+        let text = self.name.clone().or_else(|| Some(self.ip?.to_string()));
         text.unwrap_or_default().into_bytes()
     }
 

@@ -36,7 +36,8 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
     }
     let done = ctx.host.reconfigure(ctx.config);
     done.map_err(|why| changes.failure(Apply::Process, why.to_string()))?;
-    if changes.affect(Apply::SocketOptions) {
+    // Also for the same values: a host name has to be resolved again.
+    if changes.mention(Apply::SocketOptions) {
         update_socket_options(ctx);
     }
     if changes.affect(Apply::IoThreads) {
@@ -94,6 +95,8 @@ pub(crate) fn restore_process(ctx: &mut ServerCtx<'_>, former: &Config) -> Resul
 }
 
 fn update_socket_options(ctx: &mut ServerCtx<'_>) {
+    let source = &mut ctx.config.network.bind_source_addr;
+    source.resolve(|name| ctx.host.resolve_own_name(name));
     let options = ctx.host.socket_options(ctx.config);
     ctx.server.out.actions.push(Action::Options(options));
 }

@@ -153,7 +153,7 @@ log_events! {
     SCRIPT_LINE Notice "script-line" "A message written by a script with `redis.log`. The script chooses the level.";
     SCRIPT_BLOCKS Warning "script-blocks" "A script is blocking all other clients.";
     SCRIPT_DEBUGGED Notice "script-debugged" "A client is debugging a script in a forked process.";
-    MIGRATE_FAILED Notice "migrate-failed" "MIGRATE lost its connection.";
+    MIGRATE_FAILED Notice "migrate-failed" "MIGRATE could not connect, or lost its connection.";
     SLOTS_MOVED Notice "slots-moved" "Hash slots and all their keys were migrated to or from this node.";
     SLOTS_NOT_MOVED Warning "slots-not-moved" "A slot migration failed. The slots remain with their original node.";
     MAXMEMORY_LOW Warning "maxmemory-low" "The new `maxmemory` is very low, or below current memory usage.";

@@ -4,6 +4,7 @@
 
 mod aggregate;
 mod clients;
+mod host_names;
 mod last_replicas;
 mod life;
 mod members;

@@ -300,7 +300,7 @@ fn a_replica_connects_from_bind_source_addr(setup: &Setup) -> Result<()> {
     let primary = quick_replication(setup.launch()).start()?;
     let replica = setup.start()?;
     let mut client = replica.client()?;
-    let refusal = client.say("CONFIG SET bind-source-addr nonsense")?;
+    let refusal = client.say("CONFIG SET bind-source-addr non/sense")?;
     ensure!(
         refusal.text().contains("must be an IP address"),
         "{refusal}"
@@ -318,6 +318,9 @@ fn a_replica_connects_from_bind_source_addr(setup: &Setup) -> Result<()> {
         })
     };
     seen_at("127.0.0.2", "127.0.0.2")?;
+    // Only the system's resolver understands this form, so it counts as a host name.
+    seen_at("127.3", "127.0.0.3")?;
+    seen_at("127.3", "127.0.0.3")?;
     // This machine does not have the address, so the system chooses one.
     seen_at("192.0.2.1", "127.0.0.1")
 }

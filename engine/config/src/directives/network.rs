@@ -150,9 +150,9 @@ group! {
         io_threads_do_reads: bool = false,
         "io-threads-do-reads", Kind::Bool, StartOnly, Ignored("I/O threads always handle both reads and writes");
 
-        /// Source IP address for outgoing connections, such as the link to the primary. If it is empty or is
-        /// not a local address, the operating system chooses one.
-        bind_source_addr: SourceAddress = SourceAddress(None),
+        /// Source IP address for outgoing connections, such as the link to the primary. A host name is resolved when it is
+        /// set. If the value is empty or is not a local address, the operating system chooses one.
+        bind_source_addr: SourceAddress = SourceAddress::default(),
         "bind-source-addr", Kind::Text, Mutable(SocketOptions), Live;
 
         /// Mark to set on all sockets, for use in routing and filtering rules. 0 sets no mark.

@@ -1,6 +1,6 @@
 //! MIGRATE: moves keys to another server.
 
-use super::request::{Migration, OnConflict, SourceKeys};
+use super::request::{Destination, Migration, OnConflict, SourceKeys};
 use super::unit::{self, UnitMigration};
 use crate::admin::generic_row;
 use crate::client::{WritePause, pause_writes};
@@ -100,8 +100,8 @@ impl MigrateOptions {
 ///
 /// The event loop continues meanwhile. This client is blocked, and all writes are paused, so that the
 /// keys do not change between sending and removing them. Differences to Redis: 1. Redis blocks the
-/// whole server; here that happens only inside a transaction or a script (`unit`). 2. Host
-/// names are not resolved, because that could take long. 3. This server waits for the replies to AUTH
+/// whole server; here that happens only inside a transaction or a script (`unit`). 2. The
+/// timeout also limits the lookup of a host name, because writes wait meanwhile. 3. This server waits for the replies to AUTH
 /// and SELECT before it sends the first key. Redis sends everything at once, so the keys end up in
 /// database 0 if SELECT fails.
 fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -143,11 +143,12 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let (Ok(host), Ok(Ok(port))) = (host, port) else {
         return refuse("IOERR error or timeout connecting to the client");
     };
-    let unreachable = |why| CmdError::text(format!("IOERR can't connect to the target: {why}"));
-    let peer = ctx.host.parse_endpoint(host, port).map_err(unreachable)?;
     let migration = Migration {
-        peer,
-        tls_host: ctx.config.tls.tls_cluster.then(|| host.to_owned()),
+        destination: Destination {
+            host: host.to_owned(),
+            port,
+            uses_tls: ctx.config.tls.tls_cluster,
+        },
         auth_args: options.auth_args,
         target_db,
         db: ctx.db,

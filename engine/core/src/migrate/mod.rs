@@ -15,8 +15,8 @@ mod request;
 mod unit;
 
 use paged::{PagedRestore, RestoreProgress};
-use request::Migration;
 pub(crate) use request::RequestedMigration;
+use request::{Destination, Migration};
 pub(crate) use unit::check_shard_for_unit;
 use unit::{Transfer, UnitMigration};
 
@@ -44,6 +44,7 @@ use dovetail_dataset::keyspace::{EventClasses, Keyspace};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PagedDump, PartialDump};
 use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::outbound::Target;
@@ -63,7 +64,7 @@ const REPLY_BYTES_MAX: usize = 64 * 1024;
 const IDLE_CONNECTIONS_MAX: usize = 64;
 
 /// Where a connection leads, the arguments of its AUTH, and its database.
-type Setup = (Target, Vec<Bytes>, i64);
+type Setup = (Destination, Vec<Bytes>, i64);
 
 /// The errors for a connection that has failed before it was open, while sending, and while waiting for a reply.
 const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
@@ -82,7 +83,8 @@ struct Migrating {
     asked: Migration,
     /// The client that is blocked until the migration ends.
     conn: ConnId,
-    ticket: ConnectTicket,
+    /// The connection to the target; `None` until its name is resolved.
+    ticket: Option<ConnectTicket>,
     /// In a linearizable shard, no key is sent before a majority has confirmed this offset. Otherwise a deposed primary
     /// could export old values, or writes that are then lost.
     awaits_majority: Option<u64>,
@@ -123,14 +125,8 @@ struct Migrating {
 }
 
 impl Migrating {
-    /// The state of a migration that has sent nothing yet. `conn` is its client, and `ticket` its
-    /// connection to the target.
-    fn new(
-        server: &mut ServerState,
-        asked: Migration,
-        conn: ConnId,
-        ticket: ConnectTicket,
-    ) -> Self {
+    /// The state of a migration that has sent nothing yet. `conn` is its client.
+    fn new(server: &mut ServerState, asked: Migration, conn: ConnId) -> Self {
         let replication = &mut server.replication;
         let is_linearizable = replication.is_linearizable();
         Self {
@@ -138,7 +134,7 @@ impl Migrating {
             awaits_majority: is_linearizable.then(|| replication.confirm(&server.propagation)),
             asked,
             conn,
-            ticket,
+            ticket: None,
             is_open: false,
             may_reconnect: false,
             missing_login_replies: 0,
@@ -159,15 +155,46 @@ impl Migrating {
         }
     }
 
+    /// Opens the connection if the target's address is known. If not, the name server's answer wakes the event loop.
+    fn connect(&mut self, server: &mut ServerState) {
+        let destination = &self.asked.destination;
+        match server.host.resolve(&destination.host, destination.port) {
+            Lookup::Pending => {}
+            Lookup::Known(peer) => {
+                let tls_host = destination.uses_tls.then(|| destination.host.clone());
+                let target = Target { peer, tls_host };
+                self.ticket = Some(open_connection(server, Purpose::Migration, target));
+                self.deadline = None;
+            }
+            Lookup::Unknown(why) => {
+                self.log_failure(server, &why.to_string());
+                self.lost = Some(CANNOT_CONNECT);
+            }
+        }
+    }
+
+    fn log_failure(&self, server: &mut ServerState, why: &str) {
+        let Destination { host, port, .. } = &self.asked.destination;
+        let line = format!("MIGRATE to {host}:{port}: {why}");
+        server.host.log(log_event::MIGRATE_FAILED, &line);
+    }
+
+    /// Whether the poller has yet to send some of the output.
+    fn has_unsent(&self, server: &ServerState) -> bool {
+        self.ticket
+            .is_some_and(|ticket| server.outbound.unsent(ticket) > 0)
+    }
+
     /// Sends AUTH and SELECT on the connection, which is open now.
-    fn greet(&mut self, server: &mut ServerState) {
+    fn greet(&mut self, server: &mut ServerState, ticket: ConnectTicket) {
+        self.ticket = Some(ticket);
         self.is_open = true;
         let mut request = Vec::new();
         let db = Digits::of(self.asked.target_db);
         let has_login = write_login(&mut request, &self.asked.auth_args);
         write::command(&mut request, [b"SELECT".as_slice(), db.as_bytes()]);
         self.missing_login_replies += 1 + usize::from(has_login);
-        send_bytes(server, self.ticket, &request);
+        send_bytes(server, ticket, &request);
     }
 
     /// Whether the connection can serve another migration: the target has replied to everything.
@@ -301,12 +328,10 @@ impl Migrator {
             "the client of another MIGRATE would never get its reply"
         );
         let idle = self.idle.reuse(&setup(&asked));
-        let ticket =
-            idle.unwrap_or_else(|| open_connection(server, Purpose::Migration, target(&asked)));
-        let mut migrating = Migrating::new(server, *asked, conn, ticket);
-        if idle.is_some() {
+        let mut migrating = Migrating::new(server, *asked, conn);
+        if let Some(ticket) = idle {
             migrating.may_reconnect = true;
-            migrating.greet(server);
+            migrating.greet(server, ticket);
         }
         self.running = Some(Box::new(migrating));
     }
@@ -340,14 +365,14 @@ impl Migrator {
         event: ConnectionEvent<'_>,
     ) {
         let migrating = self.running.as_deref_mut();
-        let Some(migrating) = migrating.filter(|migrating| migrating.ticket == ticket) else {
+        let Some(migrating) = migrating.filter(|migrating| migrating.ticket == Some(ticket)) else {
             self.idle.on_idle_event(server, ticket, &event);
             return;
         };
 
         migrating.restart_timeout(server.latest_time());
         match event {
-            ConnectionEvent::Open => migrating.greet(server),
+            ConnectionEvent::Open => migrating.greet(server, ticket),
             ConnectionEvent::Received(bytes) => {
                 migrating.may_reconnect = false;
                 migrating.read_replies(bytes);
@@ -355,14 +380,11 @@ impl Migrator {
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(_) if migrating.may_reconnect => {
                 // The target has closed a cached connection before its first reply. Start again with a new one.
-                let ticket = open_connection(server, Purpose::Migration, target(&migrating.asked));
-                *migrating =
-                    Migrating::new(server, migrating.asked.clone(), migrating.conn, ticket);
+                *migrating = Migrating::new(server, migrating.asked.clone(), migrating.conn);
             }
             ConnectionEvent::Ended(error) => {
                 if let Some(error) = error {
-                    let line = format!("MIGRATE to {}: {error}", migrating.asked.peer);
-                    server.host.log(log_event::MIGRATE_FAILED, &line);
+                    migrating.log_failure(server, &error);
                 }
                 // For a refused connection, report a write error as Redis does: Redis notices it only when it writes.
                 let lost = if migrating.is_open {
@@ -410,6 +432,10 @@ impl Migrator {
             return;
         };
 
+        if migrating.ticket.is_none() {
+            migrating.connect(server);
+        }
+
         // Waiting for the disk does not count for the target's timeout.
         if migrating.deadline.is_none() || migrating.waits_for_store() {
             migrating.restart_timeout(server.latest_time());
@@ -421,7 +447,7 @@ impl Migrator {
         if is_late && !migrating.is_over() {
             migrating.lost = Some(if !migrating.is_open {
                 CANNOT_CONNECT
-            } else if server.outbound.unsent(migrating.ticket) > 0 {
+            } else if migrating.has_unsent(server) {
                 CANNOT_WRITE
             } else {
                 CANNOT_READ
@@ -492,7 +518,9 @@ impl Migrator {
 
     /// Keeps the connection for the next migration if it is clean, and closes it otherwise.
     fn release_connection(&mut self, server: &mut ServerState, migrating: &Migrating) {
-        let ticket = migrating.ticket;
+        let Some(ticket) = migrating.ticket else {
+            return;
+        };
         let asked = &migrating.asked;
         if migrating.leaves_clean_connection() && server.outbound.is_open(ticket) {
             self.idle
@@ -588,7 +616,7 @@ fn may_send(server: &ServerState, migrating: &Migrating) -> bool {
         && !migrating.waits_for_store()
         && migrating.is_open
         && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())
-        && server.outbound.unsent(migrating.ticket) == 0
+        && !migrating.has_unsent(server)
 }
 
 /// Gives the next piece of data to the poller.
@@ -598,7 +626,7 @@ fn send_keys(server: &mut ServerState, migrating: &mut Migrating) {
         if migrating.outgoing.is_empty() && !dump_next(server, migrating) {
             break;
         }
-        let Some(output) = server.outbound.output(migrating.ticket) else {
+        let Some(output) = migrating.ticket.and_then(|it| server.outbound.output(it)) else {
             return;
         };
         if let Some(piece) = migrating.outgoing.pop_front() {
@@ -800,12 +828,6 @@ fn restore_request(
 /// The target, credentials and database that an idle connection must match to be reused for a
 /// migration.
 fn setup(asked: &Migration) -> Setup {
-    (target(asked), asked.auth_args.clone(), asked.target_db)
-}
-
-fn target(asked: &Migration) -> Target {
-    Target {
-        peer: asked.peer.clone(),
-        tls_host: asked.tls_host.clone(),
-    }
+    let destination = asked.destination.clone();
+    (destination, asked.auth_args.clone(), asked.target_db)
 }

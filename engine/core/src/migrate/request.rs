@@ -2,7 +2,7 @@
 
 use super::unit::UnitMigration;
 use bytes::Bytes;
-use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
+use dovetail_base::{ConnId, DbIndex, Micros};
 
 /// Whether this server removes or keeps the keys once the other server has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,13 +22,20 @@ pub(crate) enum OnConflict {
     Replace,
 }
 
+/// The other server, as the client has named it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Destination {
+    /// An IP address or a host name.
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) uses_tls: bool,
+}
+
 /// A MIGRATE request.
 #[derive(Clone, Debug)]
 pub(crate) struct Migration {
     /// The other server.
-    pub(super) peer: Endpoint,
-    /// The host name of the other server, for the TLS handshake; `None` connects without TLS.
-    pub(super) tls_host: Option<String>,
+    pub(super) destination: Destination,
     /// The arguments of AUTH for the other server; empty: no AUTH is sent.
     pub(super) auth_args: Vec<Bytes>,
     /// The database of the other server; it may not exist there.

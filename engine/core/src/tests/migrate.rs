@@ -6,11 +6,13 @@ use crate::embed::Embedded;
 use dovetail_commands::FAMILIES;
 use dovetail_config::Permission;
 use dovetail_seam::host::{
-    AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, NetworkHost, ProcessHost,
+    AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, Lookup, NetworkHost, ProcessHost,
 };
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SystemError;
 use dovetail_test_depth::cases_by_depth;
+use std::cell::RefCell;
+use std::rc::Rc;
 
 /// A host that can resolve the addresses of other servers.
 pub(super) struct ResolvingHost;
@@ -32,6 +34,27 @@ impl NetworkHost for ResolvingHost {
 }
 
 impl ConfigHost for ResolvingHost {}
+
+/// A host whose name server gives the answer that the test has set.
+struct SlowNameServer(Rc<RefCell<Lookup>>);
+
+impl LogHost for SlowNameServer {
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
+}
+
+impl ProcessHost for SlowNameServer {}
+
+impl AllocatorHost for SlowNameServer {}
+
+impl ForkHost for SlowNameServer {}
+
+impl NetworkHost for SlowNameServer {
+    fn resolve(&mut self, _name: &str, _port: u16) -> Lookup {
+        self.0.borrow().clone()
+    }
+}
+
+impl ConfigHost for SlowNameServer {}
 
 /// The output of a client that is blocked: nothing.
 const WAITS: &str = "";
@@ -91,6 +114,35 @@ impl Rig {
         self.end_iteration();
         self.received(peer)
     }
+}
+
+#[test]
+fn a_migration_waits_for_the_name_server_until_its_timeout() {
+    let answer = Rc::new(RefCell::new(Lookup::Pending));
+    let mut options = parts_with(&[]);
+    options.host = Box::new(SlowNameServer(Rc::clone(&answer)));
+    let mut rig = Rig::with(options);
+    let (one, two) = (rig.connect(), rig.connect());
+    rig.run(one, &["MSET a 1 b 2"]);
+
+    assert_eq!(rig.run(one, &["MIGRATE db2 1 a 0 100"]), WAITS);
+    assert_eq!(rig.run(two, &["DBSIZE"]), ":2\r\n");
+    rig.advance_ms(200);
+    assert_eq!(rig.received(one), LOST_CONNECTING);
+
+    assert_eq!(rig.run(one, &["MIGRATE db2 1 a 0 100"]), WAITS);
+    answer.replace(Lookup::Known(Endpoint::Ip(([10, 0, 0, 2], 1).into())));
+    rig.end_iteration();
+    let other = rig.last_outbound_peer();
+    rig.connected(other, Ok(()));
+    rig.end_iteration();
+    assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
+
+    // The open connection needs no lookup.
+    answer.replace(Lookup::Unknown(HostError::no_process()));
+    assert_eq!(rig.run(one, &["MIGRATE db3 1 b 0 100"]), LOST_CONNECTING);
+    assert_eq!(rig.run(one, &["MIGRATE db2 1 b 0 100"]), WAITS);
+    assert_eq!(rig.answer(other, "+OK\r\n+OK\r\n", one), "+OK\r\n");
 }
 
 #[test]
@@ -535,8 +587,7 @@ fn migrate_fails_in_an_engine_that_cannot_connect() {
         rig.now(),
         &[b"MIGRATE", b"127.0.0.1", b"1", b"k", b"0", b"10"],
     );
-    let text = "-IOERR can't connect to the target: this engine runs without a server process\r\n";
-    assert_eq!(String::from_utf8_lossy(&answer), text);
+    assert_eq!(String::from_utf8_lossy(&answer), LOST_CONNECTING);
     // Here the target is resolved, but there is no poller to connect with.
     let mut options = EngineOptions::bare(FAMILIES, 1);
     options.host = Box::new(ResolvingHost);

@@ -80,7 +80,7 @@ pub trait Host:
             accepts_per_iteration: config.network.max_new_connections_per_cycle,
             handshakes_per_iteration: config.network.max_new_tls_connections_per_cycle,
             connections_max: config.limits.maxclients as usize,
-            source: config.network.bind_source_addr.0,
+            source: config.network.bind_source_addr.ip,
             io_threads: io_threads.unwrap_or_else(|| self.cpus().min(AUTO_IO_THREADS_MAX)),
             io_threads_always: config.test_aids.io_threads_always_active,
             busy_poll: Micros(u64::from(config.network.busy_poll_us)),

@@ -124,6 +124,10 @@ pub trait NetworkHost {
             Err(refusal) => Lookup::Unknown(refusal),
         }
     }
+    /// Resolves a name of this machine from the configuration. It may block, so only the start and CONFIG SET call it.
+    fn resolve_own_name(&mut self, _name: &str) -> Option<IpAddr> {
+        None
+    }
     /// Replaces the scheduled notice. Once it is due, the host sends it on connections of its own, even while the event
     /// loop is blocked. The engine keeps moving it into the future for as long as it answers its peers itself.
     fn schedule_notice(&mut self, _notice: BusyNotice) {}

@@ -141,7 +141,7 @@ impl Election {
             targets: peers
                 .filter_map(|peer| peer.notice(self.own.run, config))
                 .collect(),
-            source: config.network.bind_source_addr.0,
+            source: config.network.bind_source_addr.ip,
             due: self.load.responsive_at(now).plus(grace),
             period,
             disk_call_max,
