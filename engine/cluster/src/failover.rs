@@ -46,6 +46,8 @@ struct Election {
 enum ManualFailover {
     /// This primary pauses writes, so that the replica with this key can catch up.
     Serving(NodeKey),
+    /// This replica waits for its first sync. Its primary does not pause writes for that.
+    Syncing,
     /// This replica waits until it has replicated up to this offset, which is `None` until the primary has sent it.
     Waiting(Option<u64>),
     /// This replica may start its election: it has all writes, or the failover is forced.
@@ -266,6 +268,9 @@ pub(crate) fn advance_manual(state: &mut NodeState) {
             let line = "The manual failover timed out and was abandoned";
             state.host.log(log_event::CLUSTER_FAILOVER, line);
         }
+        Some((ManualFailover::Syncing, _)) if state.replication.last_contact.is_some() => {
+            begin_manual_failover(state);
+        }
         Some((ManualFailover::Waiting(Some(offset)), until)) if has_reached(state, offset) => {
             state.failover.manual = Some((ManualFailover::Ready, until));
             state.failover.election = None;
@@ -294,8 +299,14 @@ pub(crate) fn begin_forced_failover(state: &mut NodeState) {
     enter_manual(state, ManualFailover::Ready);
 }
 
+/// Begins a manual failover of this replica as soon as it has a copy of its primary's data.
+pub(crate) fn begin_failover_after_sync(state: &mut NodeState) {
+    enter_manual(state, ManualFailover::Syncing);
+    advance_manual(state);
+}
+
 /// Begins a manual failover of this replica, which first gets all writes of its primary.
-pub(crate) fn begin_manual_failover(state: &mut NodeState) {
+fn begin_manual_failover(state: &mut NodeState) {
     state.failover.election = None;
     enter_manual(state, ManualFailover::Waiting(None));
     if let Some(primary) = state.table.primary_of(ME) {

@@ -240,3 +240,33 @@ fn a_replica_that_is_reset_drops_the_data_of_modules_beside_the_keys() -> Result
     ensure!(!has_block()?);
     Ok(())
 }
+
+#[test]
+fn a_manual_failover_waits_for_the_first_sync_without_pausing_the_primary() -> Result<()> {
+    let launch = dovetail()?.option("cluster-manual-failover-timeout", "600000");
+    let cluster = Cluster::create(&vec![launch.clone(); 3], 0)?;
+    let primary = &cluster.nodes[0];
+    primary.run("CONFIG SET repl-diskless-sync-delay 600")?;
+    let replica = crate::rig::start_node(&launch)?;
+    replica.meet(primary)?;
+    let replicate = format!("CLUSTER REPLICATE {}", primary.id()?);
+    until("the replica knows its primary", || {
+        Ok(replica.run(&replicate).ok())
+    })?;
+    for node in &cluster.nodes {
+        until("all know the replica", || {
+            Ok(node
+                .run("CLUSTER NODES")?
+                .text()
+                .contains("slave")
+                .then_some(()))
+        })?;
+    }
+
+    replica.run("CLUSTER FAILOVER")?;
+    primary.run("SET {06S}cart tea")?;
+    primary.run("CONFIG SET repl-diskless-sync-delay 0")?;
+    replica.await_field("role", "master")?;
+    ensure!(replica.run("DBSIZE")? == dovetail_tests::Value::Integer(1));
+    Ok(())
+}

@@ -3,7 +3,7 @@
 //! Errors are the texts that clients get, without `ERR`.
 
 use super::ClusterBus;
-use crate::failover::{begin_forced_failover, begin_manual_failover, claim_shard};
+use crate::failover::{begin_failover_after_sync, begin_forced_failover, claim_shard};
 use crate::members::Members;
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{NodeAddress, OpenSlot};
@@ -208,14 +208,7 @@ impl ClusterBus {
             FailoverMode::Complete if is_lost => {
                 return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
             }
-            FailoverMode::Complete if self.state.replication.last_contact.is_none() => {
-                // Refuse at once: otherwise the primary would pause writes for a replica that has not synchronized
-                // yet.
-                return refuse(
-                    "This replica has no copy of its master's data yet. Wait until master_link_status is up",
-                );
-            }
-            FailoverMode::Complete => begin_manual_failover(&mut self.state),
+            FailoverMode::Complete => begin_failover_after_sync(&mut self.state),
             FailoverMode::Force => begin_forced_failover(&mut self.state),
             FailoverMode::Takeover => {
                 self.state.take_new_epoch();

@@ -100,8 +100,8 @@ pub(crate) fn is_id(arg: &[u8]) -> bool {
 /// Checks the name of a primary. It must not contain characters that separate the fields of hello messages or of the
 /// configuration file.
 pub(crate) fn read_name(arg: &[u8]) -> Result<String, ErrorText> {
-    let fits = |byte: &u8| byte.is_ascii_graphic() && !b",\"'\\".contains(byte);
-    if arg.iter().all(fits) && !arg.is_empty() {
+    let separates = |char: char| char.is_whitespace() || char.is_control() || ",\"'".contains(char);
+    if str::from_utf8(arg).is_ok_and(|name| !name.is_empty() && !name.contains(separates)) {
         Ok(text(arg))
     } else {
         Err("A master's name has neither spaces nor commas nor quotes.")

@@ -158,6 +158,8 @@ impl Config {
         let expected = match directive {
             "config-epoch" | "leader-epoch" => 1,
             "known-replica" | "known-slave" => 2,
+            // Old versions of Redis have written no id. As in Redis, that sentinel is left to be discovered again.
+            "known-sentinel" if argv.len() == 3 => return Ok(()),
             "known-sentinel" => 3,
             // The `monitor` line has the quorum.
             "quorum" => return Err(UNKNOWN),
@@ -273,6 +275,17 @@ mod tests {
         assert_eq!(primary.address.to_string(), "primary.example 6379");
         assert_eq!(primary.settings.down_after.as_millis(), 5);
         assert_eq!((primary.replicas.len(), primary.peers.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_name_in_any_language_and_a_sentinel_without_an_id_are_accepted() {
+        let name = "caf\u{e9}";
+        let text = format!(
+            "sentinel monitor {name} 10.0.0.1 1 2\nsentinel known-sentinel {name} 10.0.0.2 26379"
+        );
+        let config = read(&text).unwrap();
+        assert_eq!(config.watched[0].name, name);
+        assert!(config.watched[0].peers.is_empty());
     }
 
     #[test]

@@ -23,9 +23,6 @@ use dovetail_seam::log_event::{self, LogEvent};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The largest number of replicas per primary.
-const REPLICAS_MAX: usize = 1024;
-
 /// The state of a replica.
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -480,7 +477,7 @@ impl Group {
             let is_known = self
                 .nodes()
                 .any(|node| state.is_same(&node.address, &address));
-            if !is_known && state.may_watch(&address) && self.replicas.len() < REPLICAS_MAX {
+            if !is_known && state.may_watch(&address) {
                 self.discover_replica(address, state);
             }
         }
