@@ -17,6 +17,9 @@ pub(crate) const FLEETING_MS: u64 = 700;
 /// Redis answers clients once per KB that it loads, so some values must be larger.
 const PAGE_BYTES: usize = 1100;
 
+/// The keys that move to other servers. They have no TTL, which `MIGRATE` would shift.
+pub(crate) const MOVED_KEYS: &str = "price:0 price:1 page:0 tags";
+
 /// Between them, these commands return all keys except the fleeting one, with their TTLs.
 const READS: &[&str] = &[
     "GET session",
@@ -31,6 +34,7 @@ const READS: &[&str] = &[
     "SORT_RO tags",
     "ZRANGE scores 0 -1 WITHSCORES",
     "XRANGE events - +",
+    "XPENDING events workers",
     "SELECT 1",
     "GET other",
     "SELECT 0",
@@ -56,7 +60,13 @@ fn random_change(rng: &mut SmallRng) -> String {
     let value = rng.random_range(0..1000);
     let index = rng.random_range(0..3);
     match rng.random_range(0..100) {
-        0..20 => format!("SET session {value} PXAT {FAR_DEADLINE}"),
+        0..4 => format!("{}; {}", add_event(value), take_over_events(value)),
+        4..6 => format!(
+            "{}; CONFIG SET maxmemory 1; {}; CONFIG SET maxmemory 0",
+            add_event(value),
+            take_over_events(value)
+        ),
+        6..20 => format!("SET session {value} PXAT {FAR_DEADLINE}"),
         20..26 => "DEL session".to_owned(),
         26..28 => "PERSIST session".to_owned(),
         28..42 => format!("SET price:{index} {value}"),
@@ -80,6 +90,19 @@ fn random_change(rng: &mut SmallRng) -> String {
         92..98 => format!("{SET_FLEETING_KEY} {FLEETING_MS}"),
         _ => "FLUSHALL".to_owned(),
     }
+}
+
+/// Adds an event for the workers. In the transaction, it does not matter if their group exists.
+fn add_event(number: u32) -> String {
+    format!("MULTI; XADD events 1-* number {number}; XGROUP CREATE events workers 0; EXEC")
+}
+
+/// A worker with a new name, as after a deployment, claims an old event and reads a new one.
+fn take_over_events(worker: u32) -> String {
+    format!(
+        "XAUTOCLAIM events workers worker:{worker} 0 0 COUNT 1; \
+         XREADGROUP GROUP workers worker:{worker} COUNT 1 STREAMS events >"
+    )
 }
 
 /// All data of a server, as the replies to the commands that read them.

@@ -8,6 +8,7 @@ use dovetail_tests::deadline::TIMEOUT;
 use dovetail_tests::node::logs;
 use dovetail_tests::{Info, Value, until};
 
+use crate::data::MOVED_KEYS;
 use crate::files::{configure, lose_data};
 use crate::host::{Host, unfinished_work};
 use crate::layout::{Layout, Name};
@@ -94,10 +95,15 @@ impl Group {
             Step::Restore(server) => self.host(server).restore(),
             Step::TurnOnAof(server) => self.send(server, &["CONFIG SET appendonly yes"]),
             Step::Send(server, ref commands) => self.send(server, commands),
-            Step::Follow { server, primary } => {
-                let command = format!("REPLICAOF 127.0.0.1 {}", self.port(primary));
+            Step::Follow {
+                server,
+                primary,
+                host,
+            } => {
+                let command = format!("REPLICAOF {host} {}", self.port(primary));
                 self.send(server, &[command])
             }
+            Step::Migrate { from, to, host } => self.migrate(from, host, self.port(to)),
             Step::Promote(server) => self.send(server, &["REPLICAOF NO ONE"]),
             Step::Failover { from, to } => {
                 let command = format!("FAILOVER TO 127.0.0.1 {}", self.port(to));
@@ -111,6 +117,15 @@ impl Group {
         for command in commands {
             self.host(server).run(command.as_ref())?;
         }
+        Ok(())
+    }
+
+    fn migrate(&mut self, from: Name, host: &str, port: u16) -> Result<()> {
+        let (port, timeout) = (port.to_string(), TIMEOUT.as_millis().to_string());
+        let mut words = vec!["MIGRATE", host, &port, "", "0", &timeout, "REPLACE", "KEYS"];
+        words.extend(MOVED_KEYS.split(' '));
+        let reply = self.host(from).client()?.call(&words)?;
+        ensure!(!reply.is_error(), "MIGRATE: {reply}");
         Ok(())
     }
 

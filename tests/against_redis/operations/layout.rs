@@ -58,7 +58,9 @@ impl Layout {
                 self[server].live = self[server].file;
             }
             Step::Stop(server) | Step::Crash(server) => self[server].is_running = false,
-            Step::Follow { server, primary } => self[server].live.primary = Some(primary),
+            Step::Follow {
+                server, primary, ..
+            } => self[server].live.primary = Some(primary),
             Step::Promote(server) => self[server].live.primary = None,
             Step::Failover { from, to } => {
                 self[from].live.primary = Some(to);
@@ -71,7 +73,7 @@ impl Layout {
                 self[server].has_backup = false;
             }
             Step::BackUp(server) => self[server].has_backup = true,
-            Step::Send(..) | Step::LoseFiles(_) | Step::Restore(_) => {}
+            Step::Send(..) | Step::Migrate { .. } | Step::LoseFiles(_) | Step::Restore(_) => {}
         }
     }
 
@@ -127,6 +129,6 @@ impl IndexMut<Name> for Layout {
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(["A", "B", "C"][self.0])
+        f.write_str(["A", "B", "C", "D"][self.0])
     }
 }

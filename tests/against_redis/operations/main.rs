@@ -1,4 +1,4 @@
-//! Compares operations with Redis 8.8: restarts, crashes, lost files, syncs, failovers, and swaps of the program.
+//! Compares operations with Redis 8.8: restarts, crashes, lost files, syncs, failovers, moved keys, and swaps of the program.
 //!
 //! The rule: with the same configuration, Dovetail ends each script with the data that Redis has, recovers by itself where
 //! Redis does, and moves or deletes no data on a guess.

@@ -11,6 +11,10 @@ use crate::layout::{Layout, Member, Name, Persistence, Settings};
 /// The number of steps after which a script begins its last part, the look at the disks.
 const STEPS: usize = 30;
 
+/// Only the system's resolver understands this form of 127.0.0.1, so it counts as a host name, and needs no name server.
+pub(crate) const HOST_NAME: &str = "127.1";
+pub(crate) const IP_ADDRESS: &str = "127.0.0.1";
+
 /// The servers as they are configured at first, and what happens to them.
 #[derive(Debug)]
 pub(crate) struct Script {
@@ -46,7 +50,17 @@ pub(crate) enum Step {
     /// Commands that change no setting.
     Send(Name, Vec<String>),
     /// `REPLICAOF`
-    Follow { server: Name, primary: Name },
+    Follow {
+        server: Name,
+        primary: Name,
+        host: &'static str,
+    },
+    /// `MIGRATE` of some keys, between two primaries.
+    Migrate {
+        from: Name,
+        to: Name,
+        host: &'static str,
+    },
     /// `REPLICAOF NO ONE`
     Promote(Name),
     /// `FAILOVER`
@@ -76,6 +90,11 @@ impl Program {
             Self::Dovetail
         }
     }
+}
+
+/// One of the ways to name a server.
+pub(crate) fn random_host(rng: &mut SmallRng) -> &'static str {
+    if rng.random() { HOST_NAME } else { IP_ADDRESS }
 }
 
 impl Script {
@@ -166,6 +185,7 @@ impl Generator {
             25..50 => self.interrupt(server),
             50..60 => self.follow(server),
             60..68 if member.live.primary.is_some() => self.add(Step::Promote(server)),
+            60..68 => self.migrate_from(server),
             68..80 => self.fail_over_to(server),
             80..86 => self.add(Step::RewriteConfig(server)),
             86..92 if member.live.persistence != Persistence::Off => self.send(server, "SAVE"),
@@ -244,7 +264,21 @@ impl Generator {
     fn follow(&mut self, server: Name) {
         let primary = self.random_server();
         if primary != server && self.layout[primary].live.primary != Some(server) {
-            self.add(Step::Follow { server, primary });
+            let host = random_host(&mut self.rng);
+            self.add(Step::Follow {
+                server,
+                primary,
+                host,
+            });
+        }
+    }
+
+    fn migrate_from(&mut self, from: Name) {
+        let is_target = |to: &Name| *to != from && self.layout[*to].live.primary.is_none();
+        let target = self.layout.running().find(is_target);
+        if let Some(to) = target {
+            let host = random_host(&mut self.rng);
+            self.add(Step::Migrate { from, to, host });
         }
     }
 
@@ -300,7 +334,12 @@ impl fmt::Display for Step {
             Self::Restore(server) => write!(f, "{server} gets the files of its backup"),
             Self::TurnOnAof(server) => write!(f, "{server}: CONFIG SET appendonly yes"),
             Self::Send(server, commands) => write!(f, "{server}: {}", shown(commands)),
-            Self::Follow { server, primary } => write!(f, "{server}: REPLICAOF {primary}"),
+            Self::Follow {
+                server,
+                primary,
+                host,
+            } => write!(f, "{server}: REPLICAOF {primary} at {host}"),
+            Self::Migrate { from, to, host } => write!(f, "{from}: MIGRATE to {to} at {host}"),
             Self::Promote(server) => write!(f, "{server}: REPLICAOF NO ONE"),
             Self::Failover { from, to } => write!(f, "{from}: FAILOVER TO {to}"),
             Self::RewriteConfig(server) => write!(f, "{server}: CONFIG REWRITE"),

@@ -10,7 +10,7 @@ use super::watcher::{DOWN_AFTER_MS, Watcher};
 use crate::files::{add_config, configure};
 use crate::host::launch;
 use crate::layout::Persistence;
-use crate::script::Program;
+use crate::script::{HOST_NAME, Program};
 
 /// No script takes this long.
 const UNARMED_NODE_TIMEOUT_MS: u64 = 600_000;
@@ -20,18 +20,23 @@ pub(super) struct Cluster {
     /// Voter `n` has slot `n`. The shard of the script has all others.
     voters: [Node; 2],
     validity: Validity,
+    host: &'static str,
 }
 
 impl Cluster {
-    pub(super) fn new(program: Program, validity: Validity) -> Result<Self> {
+    pub(super) fn new(program: Program, validity: Validity, host: &'static str) -> Result<Self> {
         let voter = || {
             let mut voter = Node::new(&launch(program)?)?;
             configure(&voter, Persistence::Off, None)?;
-            enable_cluster(&mut voter, validity)?;
+            enable_cluster(&mut voter, validity, host)?;
             anyhow::Ok(voter)
         };
         let voters = [voter()?, voter()?];
-        Ok(Self { voters, validity })
+        Ok(Self {
+            voters,
+            validity,
+            host,
+        })
     }
 
     /// Introduces a node to the primary and the voters directly, because gossip is slow with a long node timeout.
@@ -55,7 +60,7 @@ impl Cluster {
 
 impl Watcher for Cluster {
     fn configure(&self, server: &mut Node) -> Result<()> {
-        enable_cluster(server, self.validity)
+        enable_cluster(server, self.validity, self.host)
     }
 
     fn start(&mut self, primary: &Node) -> Result<()> {
@@ -113,6 +118,11 @@ impl Watcher for Cluster {
         Ok(())
     }
 
+    /// With the long node timeout, no node counts as down.
+    fn check_gone(&self, _port: u16) -> Result<()> {
+        Ok(())
+    }
+
     fn accepts_restarted(&self, program: Program, has_keys: bool) -> bool {
         self.validity == Validity::AnyData && (has_keys || program == Program::Redis)
     }
@@ -144,7 +154,7 @@ impl Watcher for Cluster {
     }
 }
 
-fn enable_cluster(node: &mut Node, validity: Validity) -> Result<()> {
+fn enable_cluster(node: &mut Node, validity: Validity, host: &str) -> Result<()> {
     let validity_factor = match validity {
         // Data must not become too old because the machine is slow.
         Validity::RecentData => 1000,
@@ -157,6 +167,9 @@ fn enable_cluster(node: &mut Node, validity: Validity) -> Result<()> {
          cluster-migration-barrier 2\n"
     );
     add_config(node, &lines)?;
+    if host == HOST_NAME {
+        add_config(node, &format!("cluster-announce-ip {host}\n"))?;
+    }
     node.enable_cluster()
 }
 

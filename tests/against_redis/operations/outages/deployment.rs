@@ -30,6 +30,8 @@ pub(super) struct Deployment {
     kind: Kind,
     servers: Vec<Server>,
     watcher: Box<dyn Watcher>,
+    /// The nodes that servers have moved away from. They keep other tests from getting their ports.
+    former_nodes: Vec<Node>,
 }
 
 struct Server {
@@ -53,8 +55,8 @@ impl Deployment {
     pub(super) fn new(kind: Kind, script: &Script) -> Result<Self> {
         let program = kind.program(script.watcher_in_mix);
         let watcher: Box<dyn Watcher> = match script.mode {
-            Mode::Sentinel => Box::new(Sentinel::new(program)?),
-            Mode::Cluster(validity) => Box::new(Cluster::new(program, validity)?),
+            Mode::Sentinel => Box::new(Sentinel::new(program, script.host)?),
+            Mode::Cluster(validity) => Box::new(Cluster::new(program, validity, script.host)?),
         };
 
         let mut servers = Vec::new();
@@ -73,6 +75,7 @@ impl Deployment {
             kind,
             servers,
             watcher,
+            former_nodes: Vec::new(),
         })
     }
 
@@ -81,6 +84,8 @@ impl Deployment {
             Step::Start { server, in_mix } => self.start(server, self.kind.program(in_mix)),
             Step::Watch => self.watcher.start(&self.servers[FIRST_PRIMARY.0].node),
             Step::Replicate => self.replicate(),
+            Step::Remove(server) => self.remove(server),
+            Step::Move { server, in_mix } => self.move_away(server, self.kind.program(in_mix)),
             Step::Write(ref numbers) => self.write(numbers.clone()),
             Step::Settle => eventually(|| self.check_quiet()),
             Step::Save(server) => self.node(server).run("SAVE").map(drop),
@@ -112,6 +117,29 @@ impl Deployment {
             server.first_config = fs::read_to_string(server.node.dir().join(CONFIG_FILE))?;
         }
         // Otherwise the next write could still become part of a full sync.
+        eventually(|| self.check_quiet())
+    }
+
+    fn remove(&mut self, name: Name) -> Result<()> {
+        kill_with_children(&mut self.servers[name.0].node)?;
+        eventually(|| self.watcher.check_gone(self.node(name).port()))
+    }
+
+    fn move_away(&mut self, name: Name, program: Program) -> Result<()> {
+        self.remove(name)?;
+        let old = self.node(name);
+        lose_data(old)?;
+
+        let mut new = Node::new(&launch(program)?)?;
+        for entry in fs::read_dir(old.dir())? {
+            let entry = entry?;
+            fs::copy(entry.path(), new.dir().join(entry.file_name()))?;
+        }
+        self.watcher.configure(&mut new)?;
+        let old = std::mem::replace(&mut self.servers[name.0].node, new);
+        self.former_nodes.push(old);
+
+        self.start(name, program)?;
         eventually(|| self.check_quiet())
     }
 
@@ -154,7 +182,7 @@ impl Deployment {
         self.watcher.disarm(&self.running_nodes())?;
         self.watcher.crash()?;
 
-        let names: Vec<Name> = self.servers.iter().map(|server| server.name).collect();
+        let names: Vec<Name> = self.running().map(|server| server.name).collect();
         self.crash(&names)?;
         for server in &self.servers {
             fs::write(server.node.dir().join(CONFIG_FILE), &server.first_config)?;

@@ -1,5 +1,6 @@
 //! Compares outages under Sentinel and in a cluster: up to two servers crash at once, some of them in the middle of a save.
 //! Often everything restarts afterwards, with the first command lines. Some datasets have no keys until the end.
+//! Some servers are known by a host name, and before some outages a replica has been removed or has got a new address.
 //!
 //! Shape: a seed gives a `script` for a primary, its replicas, and a `watcher` that can promote one of them. It runs on
 //! three `deployment`s at once: one of Redis, one of Dovetail, and a mix of both. Each must fail over if a replica
@@ -47,6 +48,11 @@ fn a_replica_that_restarts_from_an_empty_snapshot_is_not_promoted() -> Result<()
 #[test]
 fn a_cache_of_two_servers_recovers_from_a_reboot_after_a_failover() -> Result<()> {
     compare_script(&Script::with_rebooted_cache())
+}
+
+#[test]
+fn a_cache_recovers_from_a_reboot_although_a_replica_has_moved_and_one_is_gone() -> Result<()> {
+    compare_script(&Script::with_former_replicas())
 }
 
 #[test]

@@ -8,7 +8,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use crate::layout::{Name, Persistence};
-use crate::script::Program;
+use crate::script::{HOST_NAME, IP_ADDRESS, Program, random_host};
 
 /// The primary at the start of each script.
 pub(super) const FIRST_PRIMARY: Name = Name(0);
@@ -20,6 +20,8 @@ pub(super) struct Script {
     pub(super) mode: Mode,
     /// The program of the watcher in the mixed deployment.
     pub(super) watcher_in_mix: Program,
+    /// How the servers and the watcher name each other's machine.
+    pub(super) host: &'static str,
     /// The persistence of each server.
     pub(super) servers: Vec<Persistence>,
     pub(super) steps: Vec<Step>,
@@ -48,6 +50,10 @@ pub(super) enum Step {
     Watch,
     /// Makes all other servers replicas of the first primary.
     Replicate,
+    /// A replica stops for good, and nobody tells the watcher.
+    Remove(Name),
+    /// A replica restarts without its data at another address, like a pod. `in_mix` is its program in the mixed deployment.
+    Move { server: Name, in_mix: Program },
     /// Adds the keys with these numbers, and waits until all servers have them.
     Write(Range<usize>),
     /// Waits until all agree on the roles.
@@ -72,6 +78,8 @@ pub(super) enum Step {
 struct Generator {
     rng: SmallRng,
     script: Script,
+    /// The number of servers that run now or will run again. They come first.
+    server_count: usize,
     key_count: usize,
     /// Whether the dataset has no keys until the last step.
     stays_empty: bool,
@@ -81,10 +89,14 @@ impl Script {
     pub(super) fn generate(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let count = if rng.random_bool(0.6) { 2 } else { 3 };
+        let first_count = count + usize::from(rng.random_bool(0.25));
         let script = Self {
             mode: random_mode(&mut rng, count),
             watcher_in_mix: Program::random(&mut rng),
-            servers: (0..count).map(|_| random_persistence(&mut rng)).collect(),
+            host: random_host(&mut rng),
+            servers: (0..first_count)
+                .map(|_| random_persistence(&mut rng))
+                .collect(),
             steps: Vec::new(),
         };
         let has_reboot = rng.random();
@@ -92,6 +104,7 @@ impl Script {
             stays_empty: rng.random_bool(0.3),
             rng,
             script,
+            server_count: count,
             key_count: 0,
         };
 
@@ -116,6 +129,7 @@ impl Script {
         Self {
             mode: Mode::Sentinel,
             watcher_in_mix: Program::Dovetail,
+            host: IP_ADDRESS,
             servers: vec![Persistence::Aof, Persistence::Snapshots],
             steps: vec![
                 start(FIRST_PRIMARY),
@@ -142,6 +156,7 @@ impl Script {
         Self {
             mode: Mode::Cluster(Validity::RecentData),
             watcher_in_mix: Program::Redis,
+            host: IP_ADDRESS,
             servers: vec![Persistence::Aof, Persistence::Aof, Persistence::Snapshots],
             steps: vec![
                 start_dovetail(FIRST_PRIMARY),
@@ -165,6 +180,7 @@ impl Script {
         Self {
             mode: Mode::Sentinel,
             watcher_in_mix: Program::Dovetail,
+            host: IP_ADDRESS,
             servers: vec![Persistence::Off; 2],
             steps: vec![
                 start(FIRST_PRIMARY),
@@ -185,6 +201,30 @@ impl Script {
                 Step::Write(KEYS_PER_WRITE..2 * KEYS_PER_WRITE),
             ],
         }
+    }
+
+    /// Like [`Self::with_rebooted_cache`], but the sentinel also remembers two addresses at which no server will answer again.
+    pub(super) fn with_former_replicas() -> Self {
+        let (moved, removed) = (Name(1), Name(2));
+        let mut script = Self::with_rebooted_cache();
+        script.host = HOST_NAME;
+        script.servers.push(Persistence::Aof);
+
+        let move_replica = Step::Move {
+            server: moved,
+            in_mix: Program::Redis,
+        };
+        let changes = [
+            start(removed),
+            Step::Replicate,
+            move_replica,
+            Step::Remove(removed),
+        ];
+        let is_replicate = |step: &Step| matches!(step, Step::Replicate);
+        let at = script.steps.iter().position(is_replicate);
+        let at = at.expect("each script has replicas");
+        script.steps.splice(at..=at, changes);
+        script
     }
 
     fn names(&self) -> impl Iterator<Item = Name> + use<> {
@@ -231,12 +271,25 @@ impl Generator {
             self.start(replica);
         }
         self.add(Step::Replicate);
+        self.change_replicas();
         self.write();
+    }
+
+    /// Leaves the watcher with addresses at which no server will answer again.
+    fn change_replicas(&mut self) {
+        if self.rng.random_bool(0.25) {
+            let server = Name(self.rng.random_range(1..self.server_count));
+            let in_mix = self.program_in_mix(server);
+            self.add(Step::Move { server, in_mix });
+        }
+        for server in self.script.names().skip(self.server_count) {
+            self.add(Step::Remove(server));
+        }
     }
 
     /// Leaves snapshots of different ages on the disks.
     fn age_the_snapshots(&mut self) {
-        for server in self.script.names() {
+        for server in self.names() {
             if self.persistence(server).has_save_points() && self.rng.random() {
                 self.add(Step::Save(server));
                 self.write();
@@ -245,7 +298,7 @@ impl Generator {
     }
 
     fn begin_slow_saves(&mut self) {
-        for server in self.script.names() {
+        for server in self.names() {
             if !self.rng.random_bool(0.3) {
                 continue;
             }
@@ -261,7 +314,7 @@ impl Generator {
 
     /// Crashes one server or two. Returns them.
     fn crash(&mut self, chance_of_two: f64) -> Vec<Name> {
-        let mut victims: Vec<Name> = self.script.names().collect();
+        let mut victims: Vec<Name> = self.names().collect();
         if self.rng.random_bool(0.1) {
             victims.retain(|server| *server != FIRST_PRIMARY);
         }
@@ -290,7 +343,7 @@ impl Generator {
             down.reverse();
         }
         while let Some(server) = down.pop() {
-            let is_any_replica_up = down.len() + 1 < self.script.servers.len();
+            let is_any_replica_up = down.len() + 1 < self.server_count;
             if server == FIRST_PRIMARY && is_any_replica_up && self.rng.random_bool(0.8) {
                 self.add(Step::Detect);
             }
@@ -301,7 +354,7 @@ impl Generator {
     /// Restarts everything. Under Sentinel, the first primary is then the primary again.
     fn reboot(&mut self) {
         // Whether a server has had a full sync, which leaves a snapshot, depends on its program.
-        for server in self.script.names() {
+        for server in self.names() {
             if self.persistence(server).has_save_points() {
                 self.add(Step::Save(server));
             }
@@ -311,7 +364,7 @@ impl Generator {
         // A cluster keeps its roles, and they can differ between the deployments. So all of its disks must be alike.
         let is_cache = matches!(self.script.mode, Mode::Cluster(_))
             && self.script.servers.contains(&Persistence::Off);
-        let mut servers: Vec<Name> = self.script.names().collect();
+        let mut servers: Vec<Name> = self.names().collect();
         servers.shuffle(&mut self.rng);
         for server in servers {
             if is_cache || self.persistence(server) == Persistence::Off {
@@ -323,11 +376,20 @@ impl Generator {
     }
 
     fn start(&mut self, server: Name) {
-        let in_mix = match self.persistence(server) {
+        let in_mix = self.program_in_mix(server);
+        self.add(Step::Start { server, in_mix });
+    }
+
+    fn program_in_mix(&mut self, server: Name) -> Program {
+        match self.persistence(server) {
             Persistence::Off => Program::Redis,
             _ => Program::random(&mut self.rng),
-        };
-        self.add(Step::Start { server, in_mix });
+        }
+    }
+
+    /// The servers that are not removed.
+    fn names(&self) -> impl Iterator<Item = Name> + use<> {
+        (0..self.server_count).map(Name)
     }
 
     fn write(&mut self) {
@@ -350,8 +412,8 @@ impl Generator {
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mode, in_mix) = (self.mode, self.watcher_in_mix);
-        write!(f, "     {mode:?} (in the mix: as {in_mix:?})")?;
+        let (mode, host, in_mix) = (self.mode, self.host, self.watcher_in_mix);
+        write!(f, "     {mode:?} at {host} (in the mix: as {in_mix:?})")?;
         for (name, persistence) in self.names().zip(&self.servers) {
             write!(f, "\n     {name} has persistence: {persistence:?}")?;
         }
@@ -370,6 +432,13 @@ impl fmt::Display for Step {
             }
             Self::Watch => write!(f, "the watcher starts"),
             Self::Replicate => write!(f, "the other servers follow {FIRST_PRIMARY}"),
+            Self::Remove(server) => write!(f, "{server} is removed"),
+            Self::Move { server, in_mix } => {
+                write!(
+                    f,
+                    "{server} moves to a new port (in the mix: as {in_mix:?})"
+                )
+            }
             Self::Write(numbers) => write!(f, "the primary gets the keys {numbers:?}"),
             Self::Settle => write!(f, "all agree on the roles"),
             Self::Save(server) => write!(f, "{server}: SAVE"),

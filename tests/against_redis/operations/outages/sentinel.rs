@@ -9,7 +9,7 @@ use dovetail_tests::{Node, Value};
 use super::watcher::{DOWN_AFTER_MS, Watcher};
 use crate::files::add_config;
 use crate::host::launch;
-use crate::script::Program;
+use crate::script::{HOST_NAME, Program};
 
 /// Shorter periods save time. A busy machine must not cause TILT, in which a sentinel does nothing for 30 seconds.
 const SET_TIMERS: &str = "SENTINEL DEBUG info-period 500 publish-period 250 tilt-trigger 600000";
@@ -19,15 +19,20 @@ const FAILOVER_TIMEOUT_MS: u64 = 5000;
 pub(super) struct Sentinel {
     node: Node,
     program: Program,
+    host: &'static str,
 }
 
 /// What the sentinel knows about a server.
 type Fields = BTreeMap<String, String>;
 
 impl Sentinel {
-    pub(super) fn new(program: Program) -> Result<Self> {
+    pub(super) fn new(program: Program, host: &'static str) -> Result<Self> {
         let node = Node::new(&launch(program)?.flag("sentinel"))?;
-        Ok(Self { node, program })
+        Ok(Self {
+            node,
+            program,
+            host,
+        })
     }
 
     fn known_servers(&self) -> Result<Vec<Fields>> {
@@ -39,15 +44,18 @@ impl Sentinel {
 }
 
 impl Watcher for Sentinel {
-    fn configure(&self, _server: &mut Node) -> Result<()> {
-        Ok(())
+    fn configure(&self, server: &mut Node) -> Result<()> {
+        add_config(server, &format!("replica-announce-ip {}\n", self.host))
     }
 
     fn start(&mut self, primary: &Node) -> Result<()> {
-        let port = primary.port();
+        let (host, port) = (self.host, primary.port());
+        let uses_names = if host == HOST_NAME { "yes" } else { "no" };
         let file = format!(
             "bind 127.0.0.1\n\
-             sentinel monitor db 127.0.0.1 {port} 2\n\
+             sentinel resolve-hostnames {uses_names}\n\
+             sentinel announce-hostnames {uses_names}\n\
+             sentinel monitor db {host} {port} 2\n\
              sentinel down-after-milliseconds db {DOWN_AFTER_MS}\n\
              sentinel failover-timeout db {FAILOVER_TIMEOUT_MS}\n"
         );
@@ -65,7 +73,7 @@ impl Watcher for Sentinel {
     }
 
     fn attach(&self, replica: &Node, primary: &Node) -> Result<()> {
-        replica.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()))?;
+        replica.run(&format!("REPLICAOF {} {}", self.host, primary.port()))?;
         replica.run("CONFIG REWRITE").map(drop)
     }
 
@@ -84,6 +92,18 @@ impl Watcher for Sentinel {
                 "the sentinel has an outdated view of port {port}: {seen:?}"
             );
         }
+        Ok(())
+    }
+
+    fn check_gone(&self, port: u16) -> Result<()> {
+        let known = self.known_servers()?;
+        let gone = known.iter().find(|seen| seen["port"] == port.to_string());
+        let down_ms = gone.and_then(|gone| gone.get("s-down-time"));
+        let down_ms: u64 = down_ms.context("it does not count as down")?.parse()?;
+
+        let primary = fields(&self.node.run("SENTINEL MASTER db")?);
+        let info_age_ms: u64 = primary["info-refresh"].parse()?;
+        ensure!(info_age_ms < down_ms, "the primary has not answered since");
         Ok(())
     }
 

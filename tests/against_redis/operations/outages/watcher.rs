@@ -30,6 +30,9 @@ pub(super) trait Watcher {
     /// Fails unless it takes all `servers` for healthy, and knows their present roles.
     fn check_view(&self, servers: &[&Node]) -> Result<()>;
 
+    /// Fails unless it has noticed that no server answers at `port`, as far as it can while it is not armed.
+    fn check_gone(&self, port: u16) -> Result<()>;
+
     /// Whether it should promote a replica that has restarted since the primary failed, and runs `program`.
     fn accepts_restarted(&self, program: Program, has_keys: bool) -> bool;
 
