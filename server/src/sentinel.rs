@@ -228,9 +228,13 @@ impl SentinelHost for HostProcess {
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
         // This sends nothing: the kernel only selects the local address for packets to this peer.
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(peer).ok()?;
-        Some(socket.local_addr().ok()?.ip())
+        let selected = |source: IpAddr| {
+            let socket = UdpSocket::bind((source, 0)).ok()?;
+            socket.connect(peer).ok()?;
+            Some(socket.local_addr().ok()?.ip())
+        };
+        let source = self.config.network.bind_source_addr.ip;
+        source.and_then(selected).or_else(|| selected(any))
     }
 
     fn log_level(&self) -> dovetail_config::LogLevel {

@@ -37,6 +37,21 @@ fn an_address_from_a_newer_epoch_raises_the_epoch_of_the_sentinel() -> Result<()
 }
 
 #[test]
+fn a_sentinel_announces_the_address_from_which_it_connects() -> Result<()> {
+    let primary = Node::start(&Make::Dovetail.launch()?)?;
+    let mut listener = primary.client()?;
+    listener.run("SUBSCRIBE __sentinel__:hello")?;
+
+    // Only the system's resolver understands this form of 127.0.0.2, so it counts as a host name.
+    let port = primary.port();
+    let file = format!("bind-source-addr 127.2\nsentinel monitor a 127.0.0.1 {port} 1");
+    let _sentinel = start_sentinel(Make::Dovetail, &file)?;
+    let hello = listener.read()?.elements()[2].text();
+    ensure!(hello.starts_with("127.0.0.2,"), "{hello}");
+    Ok(())
+}
+
+#[test]
 fn a_bad_line_in_the_file_stops_the_start_with_its_number_and_the_reason() -> Result<()> {
     for (text, number, line, why) in [
         (
