@@ -17,6 +17,10 @@ pub(crate) const FLEETING_MS: u64 = 700;
 /// Redis answers clients once per KB that it loads, so some values must be larger.
 const PAGE_BYTES: usize = 1100;
 
+/// Takes a server many megabytes beyond `maxmemory`, as a stream does whose workers have stopped.
+const FILL_MEMORY: &str = "SETRANGE ballast 12000000 x; CONFIG SET maxmemory 1";
+const FREE_MEMORY: &str = "CONFIG SET maxmemory 0; DEL ballast";
+
 /// The keys that move to other servers. They have no TTL, which `MIGRATE` would shift.
 pub(crate) const MOVED_KEYS: &str = "price:0 price:1 page:0 tags";
 
@@ -62,7 +66,7 @@ fn random_change(rng: &mut SmallRng) -> String {
     match rng.random_range(0..100) {
         0..4 => format!("{}; {}", add_event(value), take_over_events(value)),
         4..6 => format!(
-            "{}; CONFIG SET maxmemory 1; {}; CONFIG SET maxmemory 0",
+            "{}; {FILL_MEMORY}; {}; {FREE_MEMORY}",
             add_event(value),
             take_over_events(value)
         ),
