@@ -30,7 +30,7 @@ pub use categories::Categories;
 pub use delegated::DelegatedRules;
 pub use error::{AclError, LineError};
 pub use log::{AclLog, Denied, DeniedFor, DeniedIn, LogEntry};
-pub use proof::{Challenge, pair_token};
+pub use proof::{Challenge, ProofKey, pair_token};
 pub use rules::UserError;
 pub use selector::{KeyAccess, Selector};
 pub use user::{DEFAULT_USER, User};

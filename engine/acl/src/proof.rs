@@ -22,6 +22,24 @@ pub fn pair_token(sender: u64, receiver: u64) -> u64 {
     u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
 }
 
+/// The key of a proof: the digest of a password.
+#[derive(Clone, Copy, Debug)]
+pub struct ProofKey(Hash);
+
+impl ProofKey {
+    /// The key of `password`.
+    #[must_use]
+    pub fn of(password: &[u8]) -> Self {
+        Self(hash(password))
+    }
+
+    /// The keys of all passwords with which `user` can log in.
+    pub fn all_of(user: &User) -> impl Iterator<Item = Self> {
+        let digests = user.password_digests().iter().filter(|_| user.is_on());
+        digests.copied().map(Self)
+    }
+}
+
 /// All that the proofs of one connection are bound to.
 #[derive(Clone, Copy, Debug)]
 pub struct Challenge<'a> {
@@ -65,8 +83,8 @@ impl<'a> Challenge<'a> {
 
     /// The proof of the initiator.
     #[must_use]
-    pub fn prove(&self, password: &[u8]) -> [u8; 32] {
-        let mac = self.mac(Role::Initiator, &hash(password));
+    pub fn prove(&self, key: &ProofKey) -> [u8; 32] {
+        let mac = self.mac(Role::Initiator, &key.0);
         mac.finalize().into_bytes().into()
     }
 
@@ -100,10 +118,10 @@ impl<'a> Challenge<'a> {
         )
     }
 
-    /// Whether `response` is the proof of a responder that knows `password`. The comparison takes constant time.
+    /// Whether `response` is the proof of a responder that knows `key`. The comparison takes constant time.
     #[must_use]
-    pub fn is_answered_by(&self, response: &[u8], password: &[u8]) -> bool {
-        let mac = self.mac(Role::Responder, &hash(password));
+    pub fn is_answered_by(&self, response: &[u8], key: &ProofKey) -> bool {
+        let mac = self.mac(Role::Responder, &key.0);
         mac.verify_slice(response).is_ok()
     }
 }

@@ -496,9 +496,10 @@ fn a_proof_is_answered_only_for_a_password_of_a_user_who_is_on() {
         let mut acl = acl();
         set(&mut acl, rules).unwrap();
         let user = acl.find(b"u").map(Rc::as_ref);
-        let response = CHALLENGE.respond(&CHALLENGE.prove(b"pw"), user, own.as_bytes());
+        let response =
+            CHALLENGE.respond(&CHALLENGE.prove(&ProofKey::of(b"pw")), user, own.as_bytes());
         assert_eq!(response.is_some(), is_answered, "{rules}, {own}");
-        assert!(response.is_none_or(|it| CHALLENGE.is_answered_by(&it, b"pw")));
+        assert!(response.is_none_or(|it| CHALLENGE.is_answered_by(&it, &ProofKey::of(b"pw"))));
     }
 }
 
@@ -507,10 +508,10 @@ fn a_proof_is_bound_to_its_role_its_password_and_each_field() {
     let mut acl = acl();
     set(&mut acl, "on >pw").unwrap();
     let user = acl.find(b"u").map(Rc::as_ref);
-    let proof = CHALLENGE.prove(b"pw");
+    let proof = CHALLENGE.prove(&ProofKey::of(b"pw"));
     let response = CHALLENGE.respond(&proof, user, b"").unwrap();
-    assert!(!CHALLENGE.is_answered_by(&proof, b"pw"));
-    assert!(!CHALLENGE.is_answered_by(&response, b"new"));
+    assert!(!CHALLENGE.is_answered_by(&proof, &ProofKey::of(b"pw")));
+    assert!(!CHALLENGE.is_answered_by(&response, &ProofKey::of(b"new")));
     assert_eq!(CHALLENGE.respond(&response, user, b""), None);
     let changes: [fn(&mut Challenge<'_>); 6] = [
         |it| it.user = b"v",
@@ -524,7 +525,10 @@ fn a_proof_is_bound_to_its_role_its_password_and_each_field() {
         let mut other = CHALLENGE;
         change(&mut other);
         assert_eq!(other.respond(&proof, user, b""), None, "{other:?}");
-        assert!(!other.is_answered_by(&response, b"pw"), "{other:?}");
+        assert!(
+            !other.is_answered_by(&response, &ProofKey::of(b"pw")),
+            "{other:?}"
+        );
     }
 }
 

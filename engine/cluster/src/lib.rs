@@ -8,7 +8,7 @@
 //! | `failover` | elections, votes and manual failovers; the `NodeState` holds their state |
 //! | `replica_migration` | part: replicas move to primaries that have none |
 //! | `pings` | part: keeps the connections, and sends PING |
-//! | `members` | part: how nodes greet each other, notice new addresses, and are removed |
+//! | `members` | part: how nodes greet each other, wait to be admitted, notice new addresses, and are removed |
 //! | `availability` | part: which nodes have failed, and whether clients can be served |
 //! | `describe` | makes the view and the record of the present state |
 //! | `state` | what the parts share, and how they send messages |
@@ -66,6 +66,7 @@ pub use flags::{MessageFlags, NodeFlags};
 pub use host::ClusterHost;
 pub use host_name::HostName;
 pub use journal::{Journal, Version, VersionId};
+pub use members::Candidate;
 pub use node::Announced;
 pub use nodes_conf::{ClusterRecord, DamagedFile, NodeAddress, NodeRecord, OpenSlot};
 pub use ownership::SlotChange;

@@ -1,21 +1,45 @@
 //! Manages which nodes belong to the cluster: handshakes, node IDs, addresses and removals.
 //!
 //! Shape: a node whose ID is unknown is in a handshake, under a random ID. Its first answer has the real ID.
+//! If the server requires admission, the handshake goes on until the server has admitted the node with that ID.
 
 use crate::availability;
+use crate::describe::view_of;
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::message::{GossipEntry, Header, Heartbeat};
-use crate::node::{Node, NodeKey};
+use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::NodeAddress;
 use crate::state::NodeState;
+use crate::view::NodeView;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use dovetail_seam::log_event;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// How many handshakes can run at the same time. Further nodes are skipped until gossip mentions them again.
 const HANDSHAKES_MAX: usize = 2_000;
+
+/// Whether the server lets a node join that is in a handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    NotRequested,
+    Requested,
+    /// The server has refused at least once, and the log says why.
+    Refused,
+    /// The node may join if it has this ID.
+    Granted(NodeId),
+}
+
+/// A node that has answered the handshake, and waits to be admitted.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    /// The random ID of the handshake.
+    pub handshake: NodeId,
+    /// The ID with which the node has answered, and its address.
+    pub node: NodeView,
+}
 
 /// Remembers nodes that gossip may mention but that are not members: removed nodes and unreachable ones.
 #[derive(Debug, Default)]
@@ -24,16 +48,18 @@ pub(crate) struct Members {
     forgotten: BTreeMap<NodeId, Micros>,
     /// Nodes that gossip has named but that have not answered, and when this node stopped trying.
     unreached: BTreeMap<NodeId, Micros>,
+    /// The candidates that the server has not taken yet.
+    candidates: Vec<Candidate>,
 }
 
 impl Members {
     /// Begins a handshake with the node at an address. If no node ID is `expected`, an operator is adding the node,
     /// and the first message is a MEET.
-    pub(crate) fn start_handshake(
-        &mut self,
+    fn start_handshake(
         state: &mut NodeState,
         address: NodeAddress,
         expected: Option<NodeId>,
+        met_at: Option<IpAddr>,
     ) {
         let greeted = || state.table.others().filter(|(_, node)| !node.is_member());
         let is_new = greeted().all(|(_, node)| !node.address.has_same_bus(&address));
@@ -43,8 +69,31 @@ impl Members {
             let mut node = Node::new(id, address, flags, state.time());
             node.needs_meet = expected.is_none();
             node.expected = expected;
+            node.met_at = met_at;
             state.table.insert(node);
         }
+    }
+
+    /// Begins a handshake that an operator has asked for, here or on the node `sender`. That node has reached this one at `met_at`.
+    pub(crate) fn meet(
+        state: &mut NodeState,
+        address: NodeAddress,
+        sender: Option<NodeId>,
+        met_at: Option<IpAddr>,
+    ) {
+        // The operator may have reset the refused node, which then needs a MEET or has another ID.
+        let is_refused = |(_, node): &(NodeKey, &Node)| {
+            node.admission == Admission::Refused && node.address.has_same_bus(&address)
+        };
+        let refused = state.table.others().find(is_refused);
+        if let Some((key, _)) = refused {
+            state.remove_node(key);
+        }
+        Self::start_handshake(state, address, sender, met_at);
+    }
+
+    pub(crate) fn take_candidates(&mut self) -> Vec<Candidate> {
+        std::mem::take(&mut self.candidates)
     }
 
     /// Removes a node whose handshake has timed out.
@@ -53,7 +102,16 @@ impl Members {
             self.unreached.insert(id, state.time());
         }
 
-        let what = "has not answered the handshake, and has not joined. Check that its bus port can be reached from here";
+        let what = match state.table.get(key).map(|node| node.admission) {
+            Some(Admission::Refused) => return state.remove_node(key),
+            Some(Admission::Requested) => {
+                "has not proved that it knows the password, and has not joined. Check that its port for clients can be \
+                 reached from here, and repeat CLUSTER MEET"
+            }
+            _ => {
+                "has not answered the handshake, and has not joined. Check that its bus port can be reached from here"
+            }
+        };
         state.log_node(log_event::CLUSTER_MEMBERS, key, what);
         state.remove_node(key);
     }
@@ -62,7 +120,8 @@ impl Members {
     pub(crate) fn on_meet(&mut self, state: &mut NodeState, link: LinkId, header: &Header<'_>) {
         self.forgotten.remove(&header.sender);
         let address = address_of(state, link, header);
-        self.start_handshake(state, address, Some(header.sender));
+        let (_, met_at) = state.links.addresses(link);
+        Self::meet(state, address, Some(header.sender), met_at);
     }
 
     /// Handles a heartbeat on a connection that this node has opened: finishes the handshake, or checks that the
@@ -128,8 +187,16 @@ impl Members {
             return;
         }
 
+        let is_admitted = |node: &Node| node.admission == Admission::Granted(header.sender);
+        if state.requires_admission && !state.table.is(key, is_admitted) {
+            return self.request_admission(state, key, header);
+        }
+
+        let met_at = state.table.get(key).and_then(|node| node.met_at);
+        learn_own_ip(state, met_at);
         state.table.rename(key, header.sender);
         if let Some(node) = state.table.get_mut(key) {
+            node.admission = Admission::NotRequested;
             node.set(NodeFlags::HANDSHAKE, false);
             node.needs_meet = false;
             node.ping_sent_at = None;
@@ -142,10 +209,47 @@ impl Members {
         state.log_node(log_event::CLUSTER_MEMBERS, key, "has joined the cluster");
     }
 
+    /// Asks the server to admit a node that has answered. Each later PING repeats the request.
+    fn request_admission(&mut self, state: &mut NodeState, key: NodeKey, header: &Header<'_>) {
+        let now = state.time();
+        let Some(node) = state.table.get_mut(key) else {
+            return;
+        };
+        if node.ping_sent_at.take().is_none() {
+            return;
+        }
+        node.pong_received_at = Some(now);
+        node.needs_meet = false;
+
+        // A proof holds only for the address that the node announces, and the operator may have named another one.
+        let announced = NodeAddress {
+            ip: header.address.ip.or(node.address.ip),
+            ..header.address
+        };
+        let has_moved = !announced.has_same_bus(&node.address);
+        node.address = announced;
+        if has_moved && let Some(link) = node.link {
+            node.admission = Admission::NotRequested;
+            return state.close_link(link);
+        }
+
+        if node.admission != Admission::Refused {
+            node.admission = Admission::Requested;
+        }
+        self.candidates
+            .extend(state.table.get(key).map(|node| Candidate {
+                handshake: node.id,
+                node: NodeView {
+                    id: header.sender,
+                    ..view_of(state, node)
+                },
+            }));
+    }
+
     /// Handles the address in a gossip entry. For an unknown node (`key` is `None`), begins a handshake. For a known
     /// node that is unreachable, updates its address.
     pub(crate) fn on_told_address(
-        &mut self,
+        &self,
         state: &mut NodeState,
         key: Option<NodeKey>,
         entry: &GossipEntry,
@@ -158,7 +262,7 @@ impl Members {
 
         match key {
             None if !self.forgotten.contains_key(&entry.node) => {
-                self.start_handshake(state, address, Some(entry.node));
+                Self::start_handshake(state, address, Some(entry.node), None);
             }
             Some(key) if !entry.flags.intersects(unreachable) => {
                 let is_lost =
@@ -209,6 +313,17 @@ impl Members {
         self.forgotten.retain(|_, until| *until > now);
         let span = state.settings.forgotten_for;
         self.unreached.retain(|_, at| now.minus(*at) < span);
+    }
+}
+
+/// Learns this node's IP address: `own` is the one to which another node has connected.
+pub(crate) fn learn_own_ip(state: &mut NodeState, own: Option<IpAddr>) {
+    let me = state.table.me_mut();
+    if own.is_some() && state.settings.announced_ip.is_none() && me.address.ip != own {
+        me.address.ip = own;
+        state.note_change();
+        let line = "has learned its IP address from another node";
+        state.log_node(log_event::CLUSTER_ADDRESS, ME, line);
     }
 }
 

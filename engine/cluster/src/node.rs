@@ -2,12 +2,13 @@
 
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
+use crate::members::Admission;
 use crate::nodes_conf::NodeAddress;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::SlotSet;
 use dovetail_base::{ConnId, Micros};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Identifies a node within this process. Unlike the node's name, the key stays the same during the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,6 +82,10 @@ pub(crate) struct Node {
     /// During a handshake: the ID that the node must answer with. A different node, even of another cluster, may be
     /// at its address.
     pub(crate) expected: Option<NodeId>,
+    /// During a handshake: whether the server lets the node join.
+    pub(crate) admission: Admission,
+    /// During a handshake: the address of this node to which the node has sent its MEET.
+    pub(crate) met_at: Option<IpAddr>,
     /// When the last answered PING was sent.
     pub(crate) answered_ping: Option<Micros>,
 }
@@ -113,6 +118,8 @@ impl Node {
             inbound: None,
             needs_meet: false,
             expected: None,
+            admission: Admission::NotRequested,
+            met_at: None,
             answered_ping: None,
         }
     }

@@ -5,14 +5,14 @@ use crate::client::{
     Origin, SessionFlags, on_accept_failed, on_accepted, on_drained, on_end_of_input, on_filling,
     on_output_lost, on_stalled, remove_client,
 };
-use crate::cluster::is_for_bus;
+use crate::cluster::{is_for_bus, pass_to_bus};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::persistence::feed_snapshot;
 use crate::process::use_poller;
 use crate::replication::{forget_replica, on_member_event};
 use crate::shutdown::handle_signals;
 use dovetail_base::{ConnId, ListenerPurpose};
-use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
+use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};
 
 impl Engine {
@@ -41,10 +41,7 @@ impl Engine {
         let server = &mut self.server;
         if is_for_bus(server, &event) {
             server.dormant_steps.wake();
-            if let Some(bus) = &mut server.cluster {
-                bus.on_event(server.now, event, &mut server.out);
-            }
-            return;
+            return pass_to_bus(server, event);
         }
 
         // Check whether the process was frozen, as by SIGSTOP, before any write is accepted. A
@@ -170,6 +167,7 @@ impl Engine {
                 .on_event(server, &mut self.loader, ticket, event),
             Purpose::Member => on_member_event(server, ticket, event),
             Purpose::Fanout => self.fanouts.on_event(server, ticket, &event),
+            Purpose::Admission => self.node.on_admission_event(server, ticket, event),
             Purpose::SlotMigration => self.node.on_event(server, ticket, event),
         }
     }

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod aggregate;
 mod clients;
 mod host_names;

@@ -43,7 +43,7 @@ pub enum FailoverMode {
 impl ClusterBus {
     /// CLUSTER MEET: takes the node at this address into the cluster.
     pub fn meet(&mut self, address: NodeAddress) {
-        self.members.start_handshake(&mut self.state, address, None);
+        Members::meet(&mut self.state, address, None, None);
     }
 
     /// CLUSTER FORGET: removes a node, and bans it for a while. The other nodes remove and ban it, too.

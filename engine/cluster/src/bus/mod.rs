@@ -5,6 +5,7 @@
 //! the server gets the new view.
 
 mod admin;
+mod admission;
 mod receive;
 mod report;
 mod shard_election;

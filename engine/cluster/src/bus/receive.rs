@@ -5,7 +5,7 @@ use crate::availability;
 use crate::failover;
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::links::LinkId;
-use crate::members::on_address;
+use crate::members::{learn_own_ip, on_address};
 use crate::message::{
     self, BadFrame, Body, Extension, Extensions, Gossip, Header, Heartbeat, Message, Published,
 };
@@ -32,8 +32,7 @@ impl ClusterBus {
         };
 
         loop {
-            let is_member = self.state.links.node_of(link).is_some();
-            let limit = if is_member {
+            let limit = if self.member_on(link).is_some() {
                 MEMBER_BYTES_MAX
             } else {
                 self.state.stranger_bytes_max()
@@ -66,11 +65,17 @@ impl ClusterBus {
         self.state.links.put_reader(link, reader);
     }
 
+    /// The member at the other end of `link`, if that is known.
+    fn member_on(&self, link: LinkId) -> Option<NodeKey> {
+        let node = self.state.links.node_of(link);
+        node.filter(|key| self.state.table.is(*key, Node::is_member))
+    }
+
     /// Processes one message.
     fn on_frame(&mut self, link: LinkId, frame: &[u8]) {
         match message::decode(frame) {
             Ok(Message::Full(header, body)) => self.on_message(link, &header, &body),
-            Ok(Message::Light(body)) => match self.state.links.node_of(link) {
+            Ok(Message::Light(body)) => match self.member_on(link) {
                 Some(key) => self.on_light(key, &body),
                 None => {
                     let why = "it sent a light message before identifying itself";
@@ -165,7 +170,7 @@ impl ClusterBus {
     }
 
     /// Limits the rate of log lines that anyone who reaches the bus port can cause.
-    fn may_log_bad_input(&mut self) -> bool {
+    pub(super) fn may_log_bad_input(&mut self) -> bool {
         let now = self.state.time();
         if now < self.next_bad_line_at {
             return false;
@@ -351,16 +356,21 @@ impl ClusterBus {
     /// Answers a PING or MEET with a PONG, and identifies the node that sent it.
     fn greet(&mut self, link: LinkId, header: &Header<'_>, kind: Heartbeat) {
         let sender = self.state.table.find_member(header.sender);
-        if kind == Heartbeat::Meet {
-            self.learn_own_ip(link);
-            if sender.is_none() {
-                self.members.on_meet(&mut self.state, link, header);
-            }
+        if kind == Heartbeat::Meet && sender.is_none() {
+            self.members.on_meet(&mut self.state, link, header);
         }
 
         if kind != Heartbeat::Pong {
-            if self.state.table.me().address.ip.is_none() {
-                self.learn_own_ip(link);
+            // Clients are sent to this address, so a node that is not admitted must not change it in a running cluster.
+            let is_believed = sender.is_some() || !self.state.requires_admission;
+            let learns = if self.state.table.me().address.ip.is_none() {
+                is_believed || self.state.table.members().count() == 1
+            } else {
+                is_believed && kind == Heartbeat::Meet
+            };
+            if learns {
+                let (_, own) = self.state.links.addresses(link);
+                learn_own_ip(&mut self.state, own);
             }
             self.state.send_heartbeat(link, Heartbeat::Pong);
         }
@@ -369,18 +379,6 @@ impl ClusterBus {
             (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.state, link, header, kind),
             (LinkId::Inbound(_), Some(sender)) => on_address(&mut self.state, link, sender, header),
             (LinkId::Inbound(_), None) => {}
-        }
-    }
-
-    /// Learns this node's IP address: the address to which another node has connected.
-    fn learn_own_ip(&mut self, link: LinkId) {
-        let (_, own) = self.state.links.addresses(link);
-        let me = self.state.table.me_mut();
-        if own.is_some() && self.state.settings.announced_ip.is_none() && me.address.ip != own {
-            me.address.ip = own;
-            self.state.note_change();
-            let line = "has learned its IP address from another node";
-            self.state.log_node(log_event::CLUSTER_ADDRESS, ME, line);
         }
     }
 }

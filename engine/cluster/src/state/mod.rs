@@ -63,6 +63,8 @@ pub(crate) struct NodeState {
     pub(crate) has_foreign_data: bool,
     /// Whether this node serves clients. Only `Availability` sets it.
     pub(crate) is_ok: bool,
+    /// Whether a new node joins only after the server has admitted it.
+    pub(crate) requires_admission: bool,
     pub(crate) failover: Failover,
     /// Whether the state has changed since `nodes.conf` was written.
     pub(crate) is_unsaved: bool,
@@ -98,6 +100,7 @@ impl NodeState {
             replication: ReplicationStatus::default(),
             has_foreign_data: false,
             is_ok: false,
+            requires_admission: false,
             failover: Failover::default(),
             is_unsaved: true,
             is_changed: true,

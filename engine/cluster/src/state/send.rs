@@ -136,7 +136,11 @@ impl NodeState {
         let receiver = self.links.node_of(link);
         let mut entries = Vec::new();
         let mut facts = Vec::new();
-        self.write_gossip(receiver, &mut entries);
+        // A node that may not join has no use for the IDs and addresses of the others.
+        let is_member = |key| self.table.is(key, Node::is_member);
+        if !self.requires_admission || receiver.is_some_and(is_member) {
+            self.write_gossip(receiver, &mut entries);
+        }
         let facts_count = self.write_extensions(receiver, &mut facts);
         let extensions = Extensions::new(facts_count, &facts);
         let body = Body::Heartbeat(kind, Gossip::new(&entries), extensions);

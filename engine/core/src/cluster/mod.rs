@@ -17,8 +17,9 @@
 //!   search use the same index definition (decision 0029).
 //! - A node with `masterauth` sends nothing to an address that it learned from the bus until the node at that address
 //!   has proved that it knows the password. This check is skipped if the address is trusted or the bus uses TLS
-//!   (decision 0031).
+//!   (decision 0031). With a password, a new node must give the same proof before it joins.
 
+mod admission;
 pub(crate) mod commands;
 mod fanout;
 pub(crate) mod info;
@@ -40,17 +41,19 @@ pub(crate) use trim_stats::migration_fields;
 
 use crate::client::WritePause;
 use crate::ctx::ServerCtx;
+use crate::outbound::ConnectionEvent;
 use crate::pubsub::{Publication, Topic, deliver_forwarded};
 use crate::replication::roles::{self, Relation, Target};
 use crate::replication::{DataLossPolicy, primary_in_cluster};
 use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
+use admission::{Admissions, may_need_proof};
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterView, Leadership, NodeId, PublishedText, ReplicationStatus};
 use dovetail_config::{Apply, Changes, SetError, ShutdownOptions};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::Machine as _;
+use dovetail_seam::machine::{ConnectTicket, Machine as _};
 use dovetail_seam::poller::Event;
 use slot_cleanup::{SlotCleanup, continue_slot_flush, next_slot_flush};
 use slot_migration::export::Exports;
@@ -67,6 +70,7 @@ pub(crate) struct Node {
     view: Option<Rc<ClusterView>>,
     /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
+    admissions: Admissions,
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
@@ -117,6 +121,7 @@ impl Node {
 
     /// Runs the bus. Returns the reason if it has just failed.
     fn tick_bus(&mut self, server: &mut ServerState) -> Option<String> {
+        self.admissions.tick(server);
         let status = replication_status(server, self.primary, &self.handovers);
         let bus = server.cluster.as_mut()?;
         bus.set_replication(status);
@@ -132,6 +137,16 @@ impl Node {
         }
         bus.failure()
             .filter(|_| server.shutdown.failure().is_none())
+    }
+
+    /// Handles an event of the connection to a node that wants to join.
+    pub(crate) fn on_admission_event(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        self.admissions.on_event(server, ticket, event);
     }
 
     /// When a view of the cluster must be applied next: at once if there is a new one, otherwise
@@ -336,6 +351,15 @@ pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
             server.clients.get(*conn).is_none() && bus.has_connection(*conn)
         }
         Event::Woken => false,
+    }
+}
+
+/// Gives the bus an event of a connection between nodes.
+pub(crate) fn pass_to_bus(server: &mut ServerState, event: Event<'_>) {
+    if let Some(bus) = &mut server.cluster {
+        // Many commands can change the passwords, and only an event can add a node.
+        bus.require_admission(may_need_proof(&server.config, &server.acl));
+        bus.on_event(server.now, event, &mut server.out);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Outbound connections, which the engine opens to other servers for replication, MIGRATE, slot migration and fanout.
+//! Outbound connections, which the engine opens to other servers for replication, MIGRATE, slot migration, fanout and
+//! the admission of nodes.
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
@@ -8,11 +9,12 @@ mod idle;
 mod proof;
 
 pub(crate) use idle::IdleConnections;
+pub(crate) use proof::Credential;
 
 use crate::server_state::ServerState;
 use dovetail_acl::DEFAULT_USER;
 use dovetail_aof::write::command;
-use dovetail_cluster::NodeId;
+use dovetail_cluster::{NodeId, NodeView};
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::Target;
@@ -33,6 +35,8 @@ pub(crate) enum Purpose {
     SlotMigration,
     /// The requests of handlers to another node.
     Fanout,
+    /// The proof of a node that wants to join the cluster.
+    Admission,
 }
 
 /// The state that the engine stores with an outgoing connection.
@@ -137,6 +141,21 @@ pub(crate) fn connect_to_node(
     open_with_proof(server, purpose, parties, target)
 }
 
+/// Begins to connect to the node `id`, which wants to join. The connection is `Open` once that has proved `credential`.
+pub(crate) fn connect_to_candidate(
+    server: &mut ServerState,
+    id: NodeId,
+    credential: Credential,
+    target: Target,
+) -> ConnectTicket {
+    let parties = server.cluster.as_deref().map(|bus| Parties::Candidate {
+        initiator: bus.present_view().me().id,
+        responder: id,
+        credential,
+    });
+    open_with_proof(server, Purpose::Admission, parties, target)
+}
+
 /// Begins to connect to another server of this one's replication group. With `quorum-members`, it must prove itself.
 pub(crate) fn connect_to_server(
     server: &mut ServerState,
@@ -189,9 +208,14 @@ pub(crate) fn cause_text(error: Option<String>) -> String {
 
 /// The address at which node `id` accepts commands.
 pub(crate) fn address_of_node(server: &ServerState, id: NodeId) -> Option<Target> {
-    let uses_tls = server.config.tls.tls_replication;
     let view = server.cluster.as_deref()?.present_view();
     let node = view.nodes.iter().find(|node| node.id == id)?;
+    target_of(node, &server.config)
+}
+
+/// The address at which `node` accepts commands.
+pub(crate) fn target_of(node: &NodeView, config: &Config) -> Option<Target> {
+    let uses_tls = config.tls.tls_replication;
     let ip = node.address.ip?;
     Some(Target {
         peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),

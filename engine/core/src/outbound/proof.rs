@@ -6,7 +6,7 @@
 
 use super::{ConnectionEvent, close_connection, send_bytes, server_password, server_user};
 use crate::server_state::ServerState;
-use dovetail_acl::Challenge;
+use dovetail_acl::{Challenge, ProofKey};
 use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_config::Config;
@@ -19,13 +19,36 @@ use std::net::SocketAddr;
 /// The maximum length of the reply to NODEAUTH, in bytes.
 const REPLY_BYTES_MAX: usize = 4 << 10;
 
+/// A user, and one of its passwords.
+#[derive(Clone, Debug)]
+pub(crate) struct Credential {
+    pub(crate) user: Vec<u8>,
+    pub(crate) key: ProofKey,
+}
+
+impl Credential {
+    /// The one with which this server logs in to others.
+    pub(crate) fn of_server(config: &Config) -> Self {
+        Self {
+            user: server_user(config).to_vec(),
+            key: ProofKey::of(server_password(config)),
+        }
+    }
+}
+
 /// The two ends of a connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) enum Parties {
     /// Nodes of a cluster.
     Nodes {
         initiator: NodeId,
         responder: NodeId,
+    },
+    /// A node of a cluster, and one that wants to join. The proof is all that their connection is for.
+    Candidate {
+        initiator: NodeId,
+        responder: NodeId,
+        credential: Credential,
     },
     /// Servers in `quorum-members`. The list has only addresses, so the responder has no name.
     Members { initiator: ServerId },
@@ -53,7 +76,11 @@ impl Proof {
     /// With `tls-cluster`, each node of the bus has proved itself by its certificate. `tls-replication` proves less,
     /// because clients have certificates of the same authority.
     fn is_needed(&self, config: &Config) -> bool {
-        let is_certified = config.tls.tls_cluster && matches!(self.parties, Parties::Nodes { .. });
+        let is_certified = match self.parties {
+            Parties::Candidate { .. } => return true,
+            Parties::Nodes { .. } => config.tls.tls_cluster,
+            Parties::Members { .. } => false,
+        };
         !server_password(config).is_empty()
             && !is_certified
             && !config.cluster.trusts(self.address.ip())
@@ -64,24 +91,30 @@ impl Proof {
     fn with_challenge<T>(
         &self,
         config: &Config,
-        act: impl FnOnce(&Challenge<'_>, &[u8]) -> T,
+        act: impl FnOnce(&Challenge<'_>, &ProofKey) -> T,
     ) -> T {
-        let (initiator, responder) = match self.parties {
+        let own = Credential::of_server(config);
+        let (initiator, responder, credential) = match &self.parties {
             Parties::Nodes {
                 initiator,
                 responder,
-            } => (initiator.to_string(), responder.to_string()),
-            Parties::Members { initiator } => (initiator.to_string(), "member".to_owned()),
+            } => (initiator.to_string(), responder.to_string(), &own),
+            Parties::Candidate {
+                initiator,
+                responder,
+                credential,
+            } => (initiator.to_string(), responder.to_string(), credential),
+            Parties::Members { initiator } => (initiator.to_string(), "member".to_owned(), &own),
         };
         let address = self.address.to_string();
         let challenge = Challenge {
-            user: server_user(config),
+            user: &credential.user,
             initiator: initiator.as_bytes(),
             responder: responder.as_bytes(),
             address: address.as_bytes(),
             nonce: &self.nonce,
         };
-        act(&challenge, server_password(config))
+        act(&challenge, &credential.key)
     }
 
     /// Handles an event of the connection. Returns whether the connection may be used now.
@@ -118,8 +151,8 @@ impl Proof {
             .map_err(|why| why.to_string())?;
 
         let mut request = Vec::new();
-        self.with_challenge(&server.config, |challenge, password| {
-            let proof = challenge.prove(password);
+        self.with_challenge(&server.config, |challenge, key| {
+            let proof = challenge.prove(key);
             let mut argv = vec![b"NODEAUTH".as_slice()];
             argv.extend(challenge.fields());
             argv.push(&proof);
@@ -133,8 +166,8 @@ impl Proof {
 
     fn check_reply(&self, config: &Config, reply: &Value) -> Result<(), String> {
         let is_right = |response: &[u8]| {
-            self.with_challenge(config, |challenge, password| {
-                challenge.is_answered_by(response, password)
+            self.with_challenge(config, |challenge, key| {
+                challenge.is_answered_by(response, key)
             })
         };
         match reply {
@@ -176,6 +209,7 @@ pub(super) fn after_proof<'a>(
             let address = proof.address;
             let (peer, password) = match proof.parties {
                 Parties::Nodes { .. } => ("node", "masterauth"),
+                Parties::Candidate { .. } => return Some(ConnectionEvent::Ended(Some(why))),
                 Parties::Members { .. } => ("server", "the password of the members"),
             };
             let why =
