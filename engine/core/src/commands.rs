@@ -33,7 +33,7 @@ pub static SERVER_FAMILIES: &[&[ServerSpec]] = &[
 ];
 
 pub use crate::admin::info::sections;
-pub use crate::admin::is_stranger;
+pub use crate::admin::{has_given_password, is_stranger};
 
 /// The commands that a server has in addition if it starts with `quorum-members`.
 pub const DISCOVERY: &[ServerSpec] = crate::replication::DISCOVERY_COMMANDS;

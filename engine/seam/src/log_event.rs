@@ -250,6 +250,7 @@ log_events! {
     LATE_CLIENTS_CLOSED Notice "late-clients-closed" "After a failover, the clients that had reconnected to the former primary were disconnected.";
     INSTANCE_LINK_FAILED Warning "instance-link-failed" "A protocol error occurred on the connection to a monitored server.";
     INSTANCE_REFUSES Warning "instance-refuses" "A monitored server rejected a command, usually because of a wrong password.";
+    HELLO_IGNORED Warning "hello-ignored" "A sentinel that has not logged in named another primary, and was ignored.";
     LOOKUP_FAILED Verbose "lookup-failed" "A host name could not be resolved.";
     PLUS_MONITOR Warning "+monitor" "The sentinel started monitoring a primary.";
     MINUS_MONITOR Warning "-monitor" "The sentinel stopped monitoring a primary.";

@@ -35,6 +35,10 @@ pub(crate) enum PendingRequest {
     Info,
     /// SENTINEL IS-MASTER-DOWN-BY-ADDR about this primary.
     DownReport(PrimaryId),
+    /// SENTINEL MASTER, to confirm the epoch in a hello about this primary.
+    ClaimedEpoch(PrimaryId),
+    /// SENTINEL GET-MASTER-ADDR-BY-NAME, to confirm the address in that hello.
+    ClaimedAddress(PrimaryId),
     /// The MULTI/EXEC with REPLICAOF that makes a server a primary or a replica.
     RoleChange,
     /// FAILOVER TO, in the failover with this epoch.

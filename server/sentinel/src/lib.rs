@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `sentinel` | the `Machine` that the event loop drives: the monitor, and an `Engine` that serves the clients |
 //! | `commands`, `engine_host` | the command table of that engine, and the process as the engine sees it |
-//! | `monitor` | all watched primaries and the other sentinels; decides when the configuration file is saved |
+//! | `monitor` | all watched primaries and the other sentinels; decides whom to believe, and when the configuration file is saved |
 //! | `watched_primary` | one primary: drives the next three parts, begins failovers, and repairs misconfigured replicas |
 //! | `failover` | the failover, stage by stage, with `FAILOVER TO` |
 //! | `election` | what the sentinels agree on: that the primary is down, and who leads |

@@ -14,5 +14,6 @@ mod partition;
 mod replies;
 mod requested_failover;
 mod strangers;
+mod trust;
 mod under_load;
 mod users;

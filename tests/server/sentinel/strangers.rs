@@ -67,8 +67,8 @@ fn from_outside(port: u16) -> Result<Client> {
 }
 
 #[test]
-fn a_stranger_may_ask_and_vote_but_not_reconfigure() -> Result<()> {
-    let name = "strangers::a_stranger_may_ask_and_vote_but_not_reconfigure";
+fn a_stranger_may_ask_but_not_reconfigure() -> Result<()> {
+    let name = "strangers::a_stranger_may_ask_but_not_reconfigure";
     with_outer_address(name, || {
         let sentinel = start_sentinel(Make::Dovetail, MONITOR)?;
         let mut stranger = from_outside(sentinel.port())?;

@@ -47,6 +47,11 @@ pub fn is_stranger(ctx: &mut ServerCtx<'_>) -> bool {
     !session.is_local() && session.user().is_some_and(|user| !user.needs_login())
 }
 
+/// Whether the client has logged in as a user who has a password.
+pub fn has_given_password(ctx: &mut ServerCtx<'_>) -> bool {
+    ctx.session().user().is_some_and(|user| user.needs_login())
+}
+
 /// The row of a command of the group `generic`.
 pub(crate) const fn generic_row(
     name: &'static str,

@@ -10,11 +10,11 @@ pub(crate) use table::FAMILIES;
 pub use table::catalog;
 
 use crate::engine_host::SharedMonitor;
-use crate::monitor::Monitor;
+use crate::monitor::{Caller, Monitor};
 use crate::watched_primary::WatchedPrimary;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_core::ServerCtx;
-use dovetail_core::commands::is_stranger;
+use dovetail_core::commands::{has_given_password, is_stranger};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::host::Host;
 use std::cell::RefMut;
@@ -26,6 +26,7 @@ const PROTECTED: &str = "DENIED This sentinel has no password, so it takes this 
 /// A request of a client, and the buffer for its reply.
 #[derive(Debug)]
 struct Call<'a> {
+    caller: Caller,
     args: Args<'a>,
     reply: Reply<'a>,
 }
@@ -46,17 +47,35 @@ fn serve(
     args: &Args<'_>,
     run: fn(&mut Monitor, &mut Call<'_>) -> Outcome,
 ) -> Outcome {
+    let caller = caller_of(ctx);
     let reply = Reply {
         buf: ctx.reply.buf,
         protocol: ctx.reply.protocol,
     };
-    run(&mut monitor_of(ctx.host), &mut Call { args: *args, reply })
+    run(
+        &mut monitor_of(ctx.host),
+        &mut Call {
+            caller,
+            args: *args,
+            reply,
+        },
+    )
 }
 
-/// Refuses a client that may ask and vote, but not reconfigure or stop the sentinel, or read its passwords.
-fn check_is_operator(ctx: &mut ServerCtx<'_>) -> Outcome {
+fn caller_of(ctx: &mut ServerCtx<'_>) -> Caller {
     let is_protected = monitor_of(ctx.host).state.network.protects_configuration;
-    if is_protected && is_stranger(ctx) {
+    if has_given_password(ctx) {
+        Caller::LoggedIn
+    } else if is_protected && is_stranger(ctx) {
+        Caller::Stranger
+    } else {
+        Caller::Operator
+    }
+}
+
+/// Refuses a client that may ask, but not reconfigure or stop the sentinel, or read its passwords.
+fn check_is_operator(ctx: &mut ServerCtx<'_>) -> Outcome {
+    if caller_of(ctx) == Caller::Stranger {
         return Err(CmdError::fixed(PROTECTED));
     }
     Ok(())

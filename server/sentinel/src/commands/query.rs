@@ -77,9 +77,11 @@ pub(super) fn is_down(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     // In TILT mode, this sentinel distrusts its own timing, and so reports no primary as down.
     let is_down = is_sdown && !monitor.state.tilt.is_on();
 
-    let candidate = call.args.get(5);
-    let vote = match primary_id {
-        Some(id) if is_id(candidate) => monitor.vote(id, &text(candidate), epoch),
+    let candidate = Some(call.args.get(5)).filter(|id| is_id(id)).map(text);
+    let vote = match (primary_id, candidate) {
+        (Some(id), Some(candidate)) if monitor.may_vote(id, &candidate, epoch, call.caller) => {
+            monitor.vote(id, &candidate, epoch)
+        }
         _ => Vote::default(),
     };
 

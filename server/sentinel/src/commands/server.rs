@@ -77,7 +77,7 @@ pub(super) fn publish(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
             "Only HELLO messages are accepted by Sentinel instances.",
         ));
     }
-    monitor.on_hello(call.args.get(2));
+    monitor.on_direct_hello(call.args.get(2), call.caller);
     call.reply.integer(1);
     Ok(())
 }

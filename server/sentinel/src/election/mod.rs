@@ -5,6 +5,7 @@ mod down;
 
 pub(crate) use down::Urgency;
 
+use crate::address::Address;
 use crate::group::Group;
 use crate::hello::Announcement;
 use crate::ids::PeerId;
@@ -24,10 +25,21 @@ pub(crate) struct PeerView {
     pub(crate) agreed_at: Option<Micros>,
     /// The last vote that the other sentinel has reported.
     pub(crate) vote: Option<Vote>,
+    /// The last news that has arrived in the other sentinel's name, from a client without a password.
+    pub(crate) claim: Option<Claim>,
     /// When this sentinel last sent the other one a hello about this primary.
     hello_sent_at: Option<Micros>,
     /// When this sentinel last asked the other one whether the primary is down.
     asked_at: Option<Micros>,
+}
+
+/// A new primary that a hello has named. It counts only when the sentinel that is said to have sent it has confirmed it.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    pub(crate) address: Address,
+    pub(crate) config_epoch: u64,
+    pub(crate) is_epoch_confirmed: bool,
+    pub(crate) received_at: Micros,
 }
 
 /// The vote of a sentinel.

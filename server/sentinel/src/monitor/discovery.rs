@@ -13,17 +13,16 @@ use std::collections::BTreeSet;
 const SENTINELS_MAX: usize = 256;
 
 impl Monitor {
-    /// Applies a hello of another sentinel. Ignores malformed ones and those about primaries that this
-    /// sentinel does not watch.
-    pub(crate) fn on_hello(&mut self, text: &[u8]) {
-        let Some(hello) = Hello::read(text).filter(|hello| hello.run_id != self.state.id) else {
-            return;
-        };
-        let Some(watched) = self.by_name(hello.primary.name.as_bytes()) else {
-            return;
-        };
-        let id = watched.group.id;
-        let Some(peer) = self.register_peer(id, &hello) else {
+    /// Parses a hello, and finds its primary. `None` unless it is from another sentinel, and about a watched primary.
+    pub(super) fn read_hello<'t>(&self, text: &'t [u8]) -> Option<(PrimaryId, Hello<'t>)> {
+        let hello = Hello::read(text).filter(|hello| hello.run_id != self.state.id)?;
+        let watched = self.by_name(hello.primary.name.as_bytes())?;
+        Some((watched.group.id, hello))
+    }
+
+    /// Applies a hello whose sender is believed.
+    pub(super) fn apply_hello(&mut self, id: PrimaryId, hello: &Hello<'_>) {
+        let Some(peer) = self.register_peer(id, hello) else {
             return;
         };
 

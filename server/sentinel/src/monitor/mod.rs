@@ -8,6 +8,9 @@
 
 mod discovery;
 mod replies;
+mod trust;
+
+pub(crate) use trust::Caller;
 
 use crate::address::Address;
 use crate::config::{Config, PrimaryConfig, Settings};
@@ -36,6 +39,8 @@ pub(crate) struct Monitor {
     to_review: BTreeSet<PrimaryId>,
     /// The time of the next periodic tick. The event loop must wake up by then.
     pub(crate) next_tick_at: Micros,
+    /// The earliest time at which another ignored hello is logged.
+    next_complaint_at: Micros,
     pub(crate) has_stopped: bool,
 }
 
@@ -45,6 +50,7 @@ impl Monitor {
     pub(crate) fn new(config: &Config, state: SentinelState) -> Self {
         let mut monitor = Self {
             next_tick_at: state.time(),
+            next_complaint_at: state.time(),
             state,
             primaries: BTreeMap::new(),
             peers: Peers::default(),

@@ -77,7 +77,10 @@ impl Monitor {
     /// Handles a value that a node has sent: a pub/sub message, or the reply to a request.
     fn on_arrival(&mut self, arrival: Arrival) {
         let Some(request) = arrival.request else {
-            self.on_message(&arrival.value);
+            // Only a server has checked the login of the publisher.
+            if matches!(arrival.from, NodeId::Server(..)) {
+                self.on_message(&arrival.value);
+            }
             return;
         };
         let (id, server) = match arrival.from {
@@ -106,6 +109,8 @@ impl Monitor {
         match (request, self.peers.node_of(peer)) {
             (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, state),
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, state),
+            (PendingRequest::ClaimedEpoch(id), _) => self.on_claimed_epoch(id, peer, value),
+            (PendingRequest::ClaimedAddress(id), _) => self.on_claimed_address(id, peer, value),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
                 if let Some(watched) = self.primaries.get_mut(&id)
@@ -125,8 +130,9 @@ impl Monitor {
         if let Value::Array(argv) | Value::Push(argv) = value
             && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &argv[..]
             && kind == b"message"
+            && let Some((id, hello)) = self.read_hello(text)
         {
-            self.on_hello(text);
+            self.apply_hello(id, &hello);
         }
     }
 }
