@@ -9,7 +9,7 @@ use crate::host::{resolve, signals};
 use crate::invocation::Sources;
 use crate::logging::Log;
 use crate::tls::OutgoingFailures;
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::resolver::{Resolver, resolve_with_system};
 use dovetail_backends::sys::process::CpuScope;
@@ -17,7 +17,7 @@ use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
 use dovetail_command::CommandTable;
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, FATAL_HEADLINE, TlsClientUser, invisible, text};
+use dovetail_config::{Config, FATAL_HEADLINE, invisible, text};
 use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
@@ -35,10 +35,6 @@ use std::process::{Child, Command, Stdio};
 const DEFAULT_PORT: u16 = 26379;
 /// Exit code after SENTINEL SIMULATE-FAILURE.
 const SIMULATED_FAILURE: i32 = 99;
-
-/// The error for a sentinel that is configured to log clients in by their certificates.
-const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Remove this setting, and let \
-    clients log in with AUTH.";
 
 /// What the `sentinel` lines of all files say.
 #[derive(Debug)]
@@ -74,9 +70,6 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Di
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
     let main_file = loaded.file.as_ref().map(std::fs::read).transpose()?;
     let directives = read_directives(&loaded.taken, &main_file.unwrap_or_default())?;
-    if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
-        bail!("{FATAL_HEADLINE}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
-    }
     Ok((loaded, directives))
 }
 

@@ -216,24 +216,6 @@ fn a_missing_protection_stops_the_start_wherever_it_is_asked_for(setup: &Setup) 
     Ok(())
 }
 
-fn a_sentinel_does_not_ignore_names_in_certificates(setup: &Setup) -> Result<()> {
-    if !setup.is_dovetail() {
-        return Ok(());
-    }
-    let launch = setup.launch().config("tls-auth-clients-user CN");
-    let mut server = launch.flag("sentinel").spawn(free_port()?)?;
-    ensure!(server.wait_exit()? == 1, "{}", server.log());
-    let log = server.log();
-    for part in [
-        "FATAL CONFIG FILE ERROR",
-        ">>> 'tls-auth-clients-user ",
-        "AUTH",
-    ] {
-        ensure!(log.contains(part), "no {part:?} in\n{log}");
-    }
-    Ok(())
-}
-
 fn a_missing_protection_is_refused_at_run_time_too(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -465,7 +447,6 @@ each_poller!(
     only_an_unoptimized_server_says_so,
     a_missing_protection_stops_the_start_wherever_it_is_asked_for,
     a_missing_protection_is_refused_at_run_time_too,
-    a_sentinel_does_not_ignore_names_in_certificates,
     an_option_may_have_name_and_value_in_one_argument,
     a_mistyped_name_is_answered_with_the_nearest_one,
     each_line_of_a_json_log_names_its_event,

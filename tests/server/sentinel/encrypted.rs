@@ -2,9 +2,9 @@
 
 use crate::group::{Make, NAME};
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::certificates::Certificates;
+use dovetail_tests::certificates::{Certificates, Validity};
 use dovetail_tests::process::free_port;
-use dovetail_tests::{Launch, Node, Replicated, Sentinels, eventually};
+use dovetail_tests::{Address, Client, Launch, Node, Replicated, Sentinels, eventually};
 
 #[test]
 fn sentinels_replace_a_primary_over_tls() -> Result<()> {
@@ -14,6 +14,25 @@ fn sentinels_replace_a_primary_over_tls() -> Result<()> {
         [Make::Dovetail, Make::Redis],
     ] {
         replace_over_tls(servers).with_context(|| format!("{servers:?}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_sentinel_logs_clients_in_by_their_certificates() -> Result<()> {
+    let (certificates, port) = (Certificates::new()?, free_port()?);
+    let file = "requirepass secret\ntls-auth-clients-user CN\nuser app on >unknown +ping";
+    let launch = Launch::bare(&Make::Dovetail.program()?).config(file);
+    let _sentinel = Node::start(&certificates.serve(launch, port).flag("sentinel"))?;
+
+    for (name, reply) in [
+        ("app", "+PONG\r\n"),
+        ("nosuch", "-NOAUTH Authentication required.\r\n"),
+    ] {
+        certificates.issue(name, &["localhost"], Validity::Valid)?;
+        let config = certificates.client(Some(name))?;
+        let address = Address::Tls(([127, 0, 0, 1], port).into(), config);
+        Client::connect(&address)?.expect("PING", reply)?;
     }
     Ok(())
 }
