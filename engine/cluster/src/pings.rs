@@ -29,6 +29,8 @@ const PING_PAUSE_MIN: Micros = Micros::from_millis(500);
 const PING_PAUSE_PER_NODE: u64 = 25_000;
 /// The minimum timeout for a handshake.
 const HANDSHAKE_MIN: Micros = Micros::from_secs(1);
+/// The same if the node must be admitted. That takes more round trips, and a timeout on one side would leave the node half joined.
+const ADMISSION_MIN: Micros = Micros::from_secs(15);
 /// The time between two attempts to connect to a node that has failed.
 const FAILED_RETRY: Micros = Micros::from_secs(1);
 
@@ -117,7 +119,12 @@ fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
         return;
     };
 
-    if !node.is_member() && now.minus(node.known_since) > timeout.max(HANDSHAKE_MIN) {
+    let handshake_min = if state.requires_admission {
+        ADMISSION_MIN
+    } else {
+        HANDSHAKE_MIN
+    };
+    if !node.is_member() && now.minus(node.known_since) > timeout.max(handshake_min) {
         members.give_up_handshake(state, key);
         return;
     }
