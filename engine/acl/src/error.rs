@@ -60,6 +60,8 @@ impl std::error::Error for AclError {}
 pub enum LineError {
     /// It does not begin with `user` and a name.
     NoUser,
+    /// It defines a role, which only Valkey has.
+    Role,
     /// The user with this name has a wrong rule.
     Rules(String, UserError),
     /// An earlier line has defined the user with this name.
@@ -74,6 +76,7 @@ impl fmt::Display for LineError {
             Self::NoUser => {
                 out.write_str("should start with user keyword followed by the username")
             }
+            Self::Role => out.write_str(crate::rules::ROLE),
             Self::Rules(name, error) => write!(out, "user '{name}', {error}"),
             Self::Duplicate(name) => write!(out, "Duplicate user '{name}' found"),
             Self::Invisible(advice) => out.write_str(advice),

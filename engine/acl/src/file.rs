@@ -50,8 +50,10 @@ fn add_user(
     catalog: &Catalog,
     channels: PubsubDefault,
 ) -> Result<(), LineError> {
-    let [b"user", name, ..] = argv else {
-        return Err(LineError::NoUser);
+    let name = match argv {
+        [b"user", name, ..] => name,
+        [b"role", ..] => return Err(LineError::Role),
+        _ => return Err(LineError::NoUser),
     };
     let user = parse_user(&argv[1..], catalog, channels)
         .map_err(|why| LineError::Rules(String::from_utf8_lossy(name).into_owned(), why))?;

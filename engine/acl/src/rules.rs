@@ -18,6 +18,7 @@ pub(super) const AFTER_ALL_CHANNELS: RuleError = "Adding a pattern after the * p
 pub(super) const NO_SUCH_PASSWORD: RuleError =
     "The password you are trying to remove from the user does not exist";
 pub(super) const BAD_HASH: RuleError = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+pub(super) const ROLE: RuleError = dovetail_config::NO_ROLES;
 pub(super) const DATABASE_OUT_OF_RANGE: RuleError = "The provided database ID is out of range";
 
 /// Why a user cannot be changed.

@@ -343,6 +343,16 @@ fn a_file_without_the_default_user_leaves_it_its_password() {
 }
 
 #[test]
+fn the_roles_of_valkey_are_named_with_what_replaces_them() {
+    let mut acl = acl();
+    let with_role = b"role reader ~* +get\nuser a on role=reader\n";
+    let error = acl.load(with_role, "f", &Security::default()).unwrap_err();
+    assert_eq!(error.to_string().matches("ACL roles of Valkey").count(), 2);
+    acl.load(b"user a on (~* +get)\n", "f", &Security::default())
+        .unwrap();
+}
+
+#[test]
 fn all_wrong_lines_of_a_file_are_named_without_passwords() {
     let mut acl = acl();
     set(&mut acl, "on").unwrap();

@@ -224,6 +224,7 @@ impl User {
                 b"sanitize-payload" => self.checks_payloads = true,
                 b"skip-sanitize-payload" => self.checks_payloads = false,
                 b"clearselectors" => self.selectors.truncate(1),
+                [b'r', b'o', b'l', b'e', b'=', ..] => return Err(rules::ROLE),
                 b"reset" => *self = Self::new(&self.name, catalog, channels),
                 _ => self.selectors[0].apply(rule, catalog)?,
             },

@@ -63,7 +63,7 @@ pub use directives::persistence::Persistence;
 pub use directives::process::Process;
 pub use directives::replication::Replication;
 pub use directives::search::Search;
-pub use directives::security::Security;
+pub use directives::security::{NO_ROLES, Security};
 pub use directives::sketches::{Fraction, Sketches};
 pub use directives::startup::{Declarations, Rename, Renames, Startup};
 pub use directives::test_aids::TestAids;

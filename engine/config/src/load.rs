@@ -5,7 +5,7 @@ use super::error::ConfigError;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
 use super::suggest::suggestion_for;
-use super::{Config, Declarations, find, invisible, text};
+use super::{Config, Declarations, NO_ROLES, find, invisible, text};
 use crate::error::BusPortError;
 use dovetail_base::glob;
 use std::collections::BTreeSet;
@@ -225,6 +225,9 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
     let Some((name, row)) = find(arg) else {
         if let Some((name, _)) = arg.split(|byte| *byte == b'=').next().and_then(find) {
             return Some(format!("Write a space instead of '=' after '{name}'."));
+        }
+        if arg.eq_ignore_ascii_case(b"role") {
+            return Some(format!("{NO_ROLES}."));
         }
         let shown = text::first_words(&String::from_utf8_lossy(arg), 1);
         let unknown = format!("There is no directive '{shown}'.");

@@ -9,7 +9,7 @@ use super::certificate_file::{Purpose, read_certificates};
 use super::ciphers;
 use super::codec::{Codec, ServerRules};
 use super::files::Files;
-use super::keys::read_key;
+use super::keys::{read_key, with_public_part};
 use super::reason::reason;
 use super::verify::{ClientVerifier, ServerVerifier, Trust};
 use crate::tls::errors::NO_AUTHORITY;
@@ -18,7 +18,7 @@ use dovetail_config::{Text, Tls, TlsAuthClients, TlsClientUser};
 use dovetail_seam::host::{Certificate, TlsCertificates};
 use dovetail_seam::poller::{CertificateUsers, SystemError};
 use rustls::crypto::{CryptoProvider, GetRandomFailed, ring};
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{
     NoServerSessionStorage, ParsedCertificate, ProducesTickets, WebPkiClientVerifier,
@@ -304,11 +304,15 @@ fn read_identity(
     let bad_key = |why: &str| format!("{key_directive} {key}: {why}");
     let pem = files.read(key).map_err(|why| bad_key(&why))?;
     let der = read_key(&pem, password).map_err(|why| bad_key(&why))?;
-    let signer = ring::sign::any_supported_type(&der).map_err(|_| {
-let why = "this kind of key is not supported. Use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or \
-                   Ed25519";
-bad_key(why)
-})?;
+    let signer_of = |der: &PrivateKeyDer<'_>| ring::sign::any_supported_type(der).ok();
+    let signer = signer_of(&der)
+        .or_else(|| signer_of(&with_public_part(&der, fields.public_key)?))
+        .ok_or_else(|| {
+            bad_key(&format!(
+                "it is not the key of the certificate in {certificate}, or this kind of key is not supported. Use RSA \
+                 with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
+            ))
+        })?;
 
     let public_key = signer.public_key();
     if public_key.is_some_and(|public| public.as_ref() != fields.public_key) {

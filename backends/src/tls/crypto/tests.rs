@@ -57,6 +57,19 @@ fn keys_are_read_in_every_usual_format() {
     Credentials::load(&encrypted).unwrap();
 }
 
+/// Java's keytool makes such keys.
+#[test]
+fn a_key_without_its_public_part_works_with_its_own_certificate() {
+    let (mut client, mut own) = pair(|tls| tls.tls_key_file = file("ec-no-public.key"));
+    exchange(&mut client, &mut own).unwrap();
+    assert!(own.client_certificate().is_some());
+
+    for another in ["rsa.crt", "authority.crt"] {
+        let reason = refusal(&server(another, "ec-no-public.key"));
+        assert!(reason.contains("not the key of the"), "{reason}");
+    }
+}
+
 #[test]
 fn wrong_files_are_refused_with_what_helps() {
     let mut no_key = server("rsa.crt", "rsa-pkcs1.key");

@@ -7,6 +7,10 @@ use crate::directives::startup::{Declarations, Renames};
 use crate::setting::{Kind, Secret, Text};
 use sha2::{Digest, Sha256};
 
+/// Why a line or a rule for a role is refused, and what helps.
+pub const NO_ROLES: &str = "The ACL roles of Valkey 9.2 are not supported. In each user, replace 'role=NAME' by the rules \
+    of that role in parentheses, and remove the lines that begin with 'role'";
+
 impl Security {
     /// The first setting that defines users, as an error message may show it: without rules and passwords. Redis
     /// writes a line that gives the default user all permissions into every file that CONFIG REWRITE updates. Such a
