@@ -7,12 +7,12 @@ use crate::container;
 use crate::invocation::Sources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Context as _, Result, anyhow};
-use dovetail_acl::Catalog;
+use dovetail_acl::{Acl, Catalog};
 use dovetail_backends::sys::file::{create_replacement, is_device_or_pipe, write_to_device};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
+use dovetail_config::{Config, ConfigSource, LoadError, PasswordPlaces, Place, Text, text};
 use dovetail_core::commands::{SERVER_FAMILIES, TEST};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
@@ -77,17 +77,14 @@ pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<Strin
     let mut config = Config::default();
     backends.register(&mut config).map_err(io::Error::other)?;
     let commands = command_table(backends);
-    let mut included = SourceFiles {
-        catalog: commands.catalog(),
-        commands,
-        read: Vec::new(),
-        dropped: None,
-        takes: |_| false,
-        taken: Vec::new(),
-    };
+    let mut included = SourceFiles::new(commands.catalog(), commands);
+    let text = read_text(path)?;
+    included.main.add_file(path, &text);
 
     let start = std::env::current_dir()?;
-    let problems = config.problems(&read_text(path)?, &mut included);
+    let problems = config.problems(&text, &mut included);
+    config.password_places = included.password_places.clone();
+    let conflict = password_conflict(&config, included.commands.catalog());
     std::env::set_current_dir(start)?;
 
     let describe = |error: &LoadError| {
@@ -98,7 +95,18 @@ pub fn config_problems(path: &Path, backends: &Backends) -> io::Result<Vec<Strin
         }
         error.summary()
     };
-    Ok(problems.iter().map(describe).collect())
+    Ok(problems.iter().map(describe).chain(conflict).collect())
+}
+
+/// Why `requirepass` and the default user would stop the start. `None` also if the users cannot be loaded.
+fn password_conflict(config: &Config, catalog: Catalog) -> Option<String> {
+    let security = &config.security;
+    let mut acl = Acl::new(catalog, security).ok()?;
+    if !security.aclfile.is_empty() {
+        let text = peek_acl_file(security.aclfile.as_bytes())?;
+        acl.load_file(security, |_| Ok(text)).ok()?;
+    }
+    Some(acl.apply_requirepass(config).err()?.to_string())
 }
 
 /// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against
@@ -113,12 +121,9 @@ pub(crate) fn load_into(
     let file = sources.file.as_deref().map(std::path::absolute);
     let file = file.transpose()?;
     let mut source = SourceFiles {
-        catalog,
-        commands,
-        read: Vec::new(),
         dropped: sources.is_test_server.then(Vec::new),
         takes,
-        taken: Vec::new(),
+        ..SourceFiles::new(catalog, commands)
     };
 
     let mut lines = match &file {
@@ -128,18 +133,26 @@ pub(crate) fn load_into(
         })?,
         None => Vec::new(),
     };
+    if let Some(path) = &file {
+        source.main.add_file(path, &lines);
+    }
     if sources.reads_stdin {
         let mut input = vec![b'\n'];
         io::stdin().read_to_end(&mut input)?;
         lines.extend(source.filtered(input));
     }
 
+    source.main.last_of_input = text::lines(&lines).count();
     let lines = text::with_options(&lines, &sources.options);
     config
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
     for (name, value) in &sources.secrets {
         config.note_from_environment(name, value.clone());
+    }
+    config.password_places = std::mem::take(&mut source.password_places);
+    if config.is_from_environment("requirepass") {
+        config.password_places.requirepass = Place::Environment;
     }
 
     // The test that starts a server may have deleted its working directory. The server gets a folder of its own anyway.
@@ -210,10 +223,44 @@ pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {
     read_text(Path::new(OsStr::from_bytes(path))).map_err(host_error)
 }
 
+/// Like [`read_acl_file`], but leaves a device or a pipe alone.
+pub(crate) fn peek_acl_file(path: &[u8]) -> Option<Vec<u8>> {
+    if is_device_or_pipe(Path::new(OsStr::from_bytes(path))) {
+        return None;
+    }
+    read_acl_file(path).ok()
+}
+
 /// Replaces the ACL file atomically. If that fails, the old file stays.
 pub(crate) fn write_acl_file(path: &[u8], text: &[u8]) -> Result<(), HostError> {
     let path = Path::new(OsStr::from_bytes(path));
     rewrite(path, &mut |_| text.to_vec()).map_err(host_error)
+}
+
+/// The parts of the text that the server loads: the main file, then standard input, then the options.
+#[derive(Debug, Default)]
+struct MainText {
+    path: String,
+    /// The numbers of the last lines of the first two parts.
+    last_of_file: usize,
+    last_of_input: usize,
+}
+
+impl MainText {
+    fn add_file(&mut self, path: &Path, text: &[u8]) {
+        self.path = path.display().to_string();
+        self.last_of_file = text::lines(text).count();
+    }
+
+    fn place_of(&self, number: usize) -> Place {
+        if number <= self.last_of_file {
+            Place::MainFile(number, self.path.clone())
+        } else if number <= self.last_of_input {
+            Place::Input
+        } else {
+            Place::CommandLine
+        }
+    }
 }
 
 /// Provides included files and command names while the configuration is read.
@@ -229,9 +276,24 @@ struct SourceFiles {
     /// Whether a line goes into `taken`.
     takes: fn(&[u8]) -> bool,
     taken: Vec<TakenLine>,
+    main: MainText,
+    password_places: PasswordPlaces,
 }
 
 impl SourceFiles {
+    fn new(catalog: Catalog, commands: CommandTable) -> Self {
+        Self {
+            commands,
+            catalog,
+            read: Vec::new(),
+            dropped: None,
+            takes: |_| false,
+            taken: Vec::new(),
+            main: MainText::default(),
+            password_places: PasswordPlaces::default(),
+        }
+    }
+
     /// What this server may take from a text that could be production's.
     fn filtered(&mut self, text: Vec<u8>) -> Vec<u8> {
         match &mut self.dropped {
@@ -276,6 +338,11 @@ impl ConfigSource for SourceFiles {
     }
 
     fn take_line(&mut self, number: usize, line: &[u8], included_file: Option<&[u8]>) -> bool {
+        self.password_places.note(line, || match included_file {
+            Some(path) => Place::OtherFile(number, String::from_utf8_lossy(path).into_owned()),
+            None => self.main.place_of(number),
+        });
+
         let is_taken = (self.takes)(line);
         if is_taken {
             self.taken.push(TakenLine {

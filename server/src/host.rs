@@ -633,6 +633,10 @@ impl ConfigHost for ServerHost {
         disk_call(|| config_file::read_acl_file(path))
     }
 
+    fn peek_acl_file(&mut self, path: &[u8]) -> Option<Vec<u8>> {
+        disk_call(|| config_file::peek_acl_file(path))
+    }
+
     fn write_acl_file(&mut self, path: &[u8], text: &[u8]) -> Result<(), HostError> {
         disk_call(|| config_file::write_acl_file(path, text))
     }

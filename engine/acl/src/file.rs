@@ -2,7 +2,7 @@
 
 use super::catalog::Catalog;
 use super::selector::is_space_or_nul;
-use super::{AclError, LineError, User, Users, parse_user};
+use super::{AclError, DEFAULT_USER, LineError, Users, parse_user};
 use dovetail_config::{PubsubDefault, invisible, text};
 use std::rc::Rc;
 
@@ -21,8 +21,7 @@ pub(super) fn read(
     let mut wrong_lines = Vec::new();
 
     for (number, line) in text::lines(text) {
-        let argv = line.split(|byte| is_space_or_nul(*byte));
-        let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
+        let argv = words_of(line);
         if matches!(&argv[..], [] | [[b'#', ..], ..]) {
             continue;
         }
@@ -41,6 +40,19 @@ pub(super) fn read(
             lines: wrong_lines,
         })
     }
+}
+
+/// The number of the line that defines the default user, and its words after `user`.
+pub(super) fn default_line(text: &[u8]) -> Option<(usize, Vec<&[u8]>)> {
+    text::lines(text).find_map(|(number, line)| {
+        let words = words_of(line);
+        matches!(words[..], [b"user", DEFAULT_USER, ..]).then(|| (number, words[1..].to_vec()))
+    })
+}
+
+fn words_of(line: &[u8]) -> Vec<&[u8]> {
+    let words = line.split(|byte| is_space_or_nul(*byte));
+    words.filter(|word| !word.is_empty()).collect()
 }
 
 /// Adds the user of one line, which is split into `argv`, and is neither empty nor a comment.
@@ -65,9 +77,8 @@ fn add_user(
     }
 }
 
-/// Formats a user for its `user` line in the configuration file, with quotes around arguments that need them.
-pub(super) fn config_line(user: &User) -> Vec<u8> {
-    let line = user.line();
+/// The `line` of a user for the configuration file, with quotes around the words that need them.
+pub(super) fn quote_words(line: &[u8]) -> Vec<u8> {
     let argv = line.split(|byte| *byte == b' ');
     let argv: Vec<Vec<u8>> = argv.map(text::quote_if_needed).collect();
     argv.join(&b' ')

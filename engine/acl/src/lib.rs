@@ -19,7 +19,9 @@ mod log;
 mod pattern;
 mod proof;
 pub mod replies;
+mod requirepass;
 mod rules;
+mod scope;
 mod selector;
 #[cfg(test)]
 mod tests;
@@ -31,11 +33,14 @@ pub use delegated::DelegatedRules;
 pub use error::{AclError, LineError};
 pub use log::{AclLog, Denied, DeniedFor, DeniedIn, LogEntry};
 pub use proof::{Challenge, ProofKey, pair_token};
+pub use requirepass::PasswordConflict;
 pub use rules::UserError;
+pub use scope::KeyScope;
 pub use selector::{KeyAccess, Selector};
 pub use user::{DEFAULT_USER, User};
 
-use dovetail_config::{Config, PubsubDefault, Security};
+use dovetail_config::{PubsubDefault, Secret, Security};
+use requirepass::DefaultLine;
 use selector::is_space_or_nul;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -48,6 +53,9 @@ type Users = BTreeMap<Box<[u8]>, Rc<User>>;
 pub struct Acl {
     catalog: Catalog,
     users: Users,
+    default_line: Option<DefaultLine>,
+    /// The value of `requirepass` that the next start will find.
+    stored_password: Secret,
     /// The requests and logins that the server has denied lately, for ACL LOG.
     pub log: AclLog,
     /// While a command runs for the client of another node: the key permissions of that client. They apply in addition to
@@ -66,15 +74,21 @@ impl Acl {
         let mut users = Users::new();
         let default = User::open(&catalog, security.requirepass.expose());
         users.insert(DEFAULT_USER.into(), Rc::new(default));
+        let mut default_line = None;
         for argv in &security.users.0 {
             let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
             let user = parse_user(&argv, &catalog, security.acl_pubsub_default)
                 .map_err(|why| declaration_error(&argv, why))?;
+            if user.name() == DEFAULT_USER {
+                default_line = Some(DefaultLine::new(None, &argv));
+            }
             users.insert(user.name().into(), Rc::new(user));
         }
         Ok(Self {
             catalog,
             users,
+            default_line,
+            stored_password: security.requirepass.clone(),
             log: AclLog::default(),
             delegated: None,
         })
@@ -116,46 +130,9 @@ impl Acl {
             Rc::new(User::open(&self.catalog, password))
         });
         self.users = users;
+        self.default_line =
+            file::default_line(text).map(|(number, rules)| DefaultLine::new(Some(number), &rules));
         Ok(())
-    }
-
-    /// The text of an ACL file with all users.
-    #[must_use]
-    pub fn file_text(&self) -> Vec<u8> {
-        let line = |user: &Rc<User>| [b"user ".as_slice(), &user.line(), b"\n"].concat();
-        self.users().flat_map(line).collect()
-    }
-
-    /// The `user` lines for a configuration file, without the keyword `user`. The default user needs no line if
-    /// `requirepass` alone describes it, and its line omits a password that [`Self::apply_environment`] restores.
-    #[must_use]
-    pub fn config_lines(&self, config: &Config) -> Vec<Vec<u8>> {
-        let default = User::open(&self.catalog, config.security.requirepass.expose());
-        let users = self.users().filter(|user| ***user != default);
-
-        // In the file, the hash could be cracked, and would outlive a change of the variable.
-        let line = |user: &Rc<User>| match password_from_environment(config) {
-            Some(password) if user.name() == DEFAULT_USER => {
-                file::config_line(&user.without_password(password))
-            }
-            _ => file::config_line(user),
-        };
-        users.map(line).collect()
-    }
-
-    /// Adds the password from the environment to those of the default user. Redis writes a line with `nopass` into every
-    /// file that it rewrites, which would leave the server open.
-    pub fn apply_environment(&mut self, config: &Config) {
-        // `ACL SAVE` writes all passwords, so one that its file lacks was revoked.
-        let user = self.default_user();
-        let is_complete =
-            !config.security.aclfile.is_empty() && user.password_hashes().next().is_some();
-        if let Some(password) = password_from_environment(config).filter(|it| !it.is_empty())
-            && !is_complete
-        {
-            let user = user.with_password(password);
-            self.users.insert(DEFAULT_USER.into(), Rc::new(user));
-        }
     }
 
     /// All users, sorted by name.
@@ -231,13 +208,6 @@ impl Acl {
         user.set_only_password(password);
         self.users.insert(DEFAULT_USER.into(), Rc::new(user));
     }
-}
-
-fn password_from_environment(config: &Config) -> Option<&[u8]> {
-    let password = config.security.requirepass.expose();
-    config
-        .is_from_environment("requirepass")
-        .then_some(password)
 }
 
 /// Checks a `user` line of a configuration file: the name and the rules.

@@ -324,11 +324,8 @@ fn requirepass_is_the_only_password_of_the_default_user() {
     assert!(acl.authenticate(b"default", b"a").is_none());
     acl.set_default_password(b"");
     assert!(!acl.default_user().needs_login());
-    let lines = acl.config_lines(&config);
-    assert_eq!(
-        lines,
-        [b"default on nopass sanitize-payload ~* &* +@all".to_vec()]
-    );
+    assert_eq!(acl.prepare_rewrite(&mut config), Vec::<Vec<u8>>::new());
+    assert!(config.security.requirepass.is_empty());
 }
 
 /// Without this rule, a password in the configuration would protect nothing.

@@ -62,11 +62,10 @@ impl User {
         }
     }
 
-    pub(super) fn with_password(&self, password: &[u8]) -> Self {
-        let mut user = self.without_password(password);
-        user.has_no_password = false;
-        user.passwords.push(hash(password));
-        user
+    /// Whether this user is enabled, and either needs no password or lacks `requirepass`. False if that is empty.
+    #[must_use]
+    pub fn contradicts(&self, requirepass: &[u8]) -> bool {
+        self.is_on && !requirepass.is_empty() && !self.passwords.contains(&hash(requirepass))
     }
 
     pub(super) fn without_password(&self, password: &[u8]) -> Self {

@@ -33,6 +33,7 @@ mod memory_limit;
 mod modules;
 mod number;
 mod parameters;
+mod passwords;
 mod rewrite;
 mod setting;
 mod suggest;
@@ -88,6 +89,7 @@ pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
 pub use parameters::{BackendParameters, ParameterSetting};
+pub use passwords::{PasswordPlaces, Place};
 pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,
@@ -141,6 +143,8 @@ pub struct Config {
     pub startup: Startup,
     /// Directives for tests and debugging.
     pub test_aids: TestAids,
+    /// Where `requirepass` and the default user were set at the start.
+    pub password_places: PasswordPlaces,
     /// Whether the server runs in the container image, which has its own defaults.
     is_in_container: bool,
     /// The memory limit of the process in bytes, if the host has found one.

@@ -1,6 +1,6 @@
 //! Why an engine cannot be created.
 
-use dovetail_acl::AclError;
+use dovetail_acl::{AclError, PasswordConflict};
 use dovetail_command::table::RenameError;
 use dovetail_config::{UnknownBackend, Unsupported};
 use dovetail_dataset::value::module::ModuleTypesError;
@@ -22,6 +22,8 @@ pub enum StartError {
     Acl(AclError),
     /// The ACL file cannot be read, or is invalid.
     AclFile(AclError),
+    /// `requirepass` and the line of the default user contradict each other.
+    Password(PasswordConflict),
     /// The value types of the modules do not fit together.
     Modules(ModuleTypesError),
     /// The directives contradict the persistence backend.
@@ -42,6 +44,7 @@ impl fmt::Display for StartError {
             Self::AclFile(error) => {
                 write!(out, "Aborting Redis startup because of ACL errors: {error}")
             }
+            Self::Password(conflict) => write!(out, "Can't start: {conflict}"),
             Self::Modules(error) => error.fmt(out),
             Self::Persistence(why) => out.write_str(why),
             Self::AofInUse(folder) => {

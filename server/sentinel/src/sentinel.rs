@@ -96,10 +96,7 @@ fn network(server: &ServerConfig) -> Network {
 /// Keeps only the directives about client connections. Others, such as `replicaof` and `appendonly`, have no effect
 /// on a sentinel.
 fn for_clients(server: ServerConfig) -> ServerConfig {
-    let mut config = ServerConfig::default();
-    if server.is_from_environment("requirepass") {
-        config.note_from_environment("requirepass", server.security.requirepass.clone());
-    }
+    let mut config = server.defaults_with_origins();
 
     let io_threads = config.network.io_threads;
     config.network = server.network;

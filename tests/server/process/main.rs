@@ -30,6 +30,7 @@ mod misbehaving;
 mod monitoring;
 mod oom_score;
 mod options;
+mod passwords;
 mod rewrite;
 mod scripts;
 mod secrets;

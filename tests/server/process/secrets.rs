@@ -97,10 +97,11 @@ fn a_second_password_does_not_keep_that_from_the_environment_in_the_file(
 
     let file = std::fs::read_to_string(server.dir().join("server.conf"))?;
     let line = file.lines().find(|line| line.starts_with("user "));
+    ensure!(file.matches(" #").count() == 1, "{file}");
     let server = launch(line.unwrap_or_default(), "new").start()?;
     let mut client = server.client()?;
     ensure!(client.say("AUTH old")?.is_error());
-    client.expect("AUTH other", "+OK\r\n")?;
+    ensure!(client.say("AUTH other")?.is_error());
     client.expect("AUTH new", "+OK\r\n")
 }
 

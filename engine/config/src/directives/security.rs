@@ -76,7 +76,9 @@ group! {
     /// Passwords, users and permissions.
     Security at security {
         /// Password that clients must send with AUTH before running other commands. If empty, no password is
-        /// required.
+        /// required. If a line `user default` enables that user with `nopass` or without this password, the server
+        /// does not start. A password from the command line or from `DOVETAIL_REQUIREPASS` replaces those of
+        /// such a line instead, unless the line is in the `aclfile` and has passwords of its own.
         requirepass: Secret = Secret::default(),
         "requirepass", Kind::Secret, Mutable(DefaultUser), Live;
 

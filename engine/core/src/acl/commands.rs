@@ -11,6 +11,7 @@ use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Group, Outcome, refuse};
 use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::log_event;
 use std::rc::Rc;
 
 const PER_RULE: &str = "O(N) where N is the number of rules";
@@ -185,7 +186,10 @@ fn load(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         text.map_err(|why| why.to_string())
     });
     loaded.map_err(|why| CmdError::text(format!("ERR {why}")))?;
-    ctx.acl.apply_environment(ctx.config);
+    if let Err(conflict) = ctx.acl.apply_requirepass(ctx.config) {
+        let line = format!("WARNING: the next start will fail: {conflict}");
+        ctx.host.log(log_event::PASSWORD_CONFLICT, &line);
+    }
     update_users(ctx);
     ctx.reply.ok();
     Ok(())

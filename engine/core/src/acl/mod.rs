@@ -3,6 +3,8 @@
 //! Invariant: every client is subject to the current ACL rules of its user.
 
 pub(crate) mod commands;
+mod files;
 mod users;
 
+pub(crate) use files::{Rewrite, load_users, rewrite_config};
 pub(crate) use users::{apply_config, log_denial, note_denial};

@@ -8,7 +8,6 @@ use crate::{
 };
 use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_command::budget::ELEMENT_BYTES;
-use dovetail_command::ctx::HostError;
 use dovetail_command::rows::{ADMIN, ALL_NODES};
 use dovetail_command::{CmdError, Group, Outcome};
 use dovetail_config::{
@@ -237,27 +236,11 @@ fn rewrite(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     rewrite_file(ctx, Config::rewrite)
 }
 
-/// A function that computes the new text of the configuration file from the settings, the old text and the ACL
-/// users.
-type Rewrite = fn(&Config, &[u8], Option<&[Vec<u8>]>) -> Vec<u8>;
-
-pub(super) fn rewrite_file(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Outcome {
-    let done = rewrite_quietly(ctx, rewrite);
+pub(super) fn rewrite_file(ctx: &mut ServerCtx<'_>, rewrite: acl::Rewrite) -> Outcome {
+    let done = acl::rewrite_config(ctx, rewrite);
     done.map_err(|why| CmdError::text(format!("ERR {why}")))?;
     ctx.reply.ok();
     Ok(())
-}
-
-/// Rewrites the configuration file, without a reply.
-pub(super) fn rewrite_quietly(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Result<(), HostError> {
-    let config = &*ctx.config;
-    let users = if config.security.aclfile.is_empty() {
-        ctx.acl.config_lines(config)
-    } else {
-        Vec::new()
-    };
-    ctx.host
-        .rewrite_config(&mut |old| rewrite(config, old, Some(&users)))
 }
 
 /// Makes a feature follow the configuration. It is called with the old values again if a later one fails.

@@ -7,6 +7,7 @@ mod slice;
 
 pub(crate) use slice::{Budget, Pace, Share, TimeSlice, cron_period};
 
+use crate::acl::load_users;
 use crate::before_sleep::DormantSteps;
 use crate::blocking::Blocked;
 use crate::client::{Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, set_write_pause};
@@ -131,7 +132,7 @@ impl ServerState {
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
-        let acl = users(catalog, &config, &mut *host)?;
+        let acl = load_users(catalog, &config, &mut *host)?;
 
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&options.pages));
@@ -468,21 +469,6 @@ fn attach_cold_store(
     let min_bytes = config.tiered.min_value_size as usize;
     Tier::attach(keyspace, store, min_bytes, limits);
     Ok(())
-}
-
-/// The users that the configuration or the ACL file defines.
-fn users(catalog: Catalog, config: &Config, host: &mut dyn Host) -> Result<Acl, StartError> {
-    let security = &config.security;
-    let mut acl = Acl::new(catalog, security).map_err(StartError::Acl)?;
-    if !security.aclfile.is_empty() {
-        let loaded = acl.load_file(security, |path| {
-            let text = host.read_acl_file(path);
-            text.map_err(|why| why.to_string())
-        });
-        loaded.map_err(StartError::AclFile)?;
-    }
-    acl.apply_environment(config);
-    Ok(acl)
 }
 
 /// Databases without keys. `is_node`: whether the server is a

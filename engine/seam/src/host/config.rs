@@ -48,6 +48,11 @@ pub trait ConfigHost {
     fn read_acl_file(&mut self, _path: &[u8]) -> Result<Vec<u8>, HostError> {
         Err(HostError::unsupported("there are no files here"))
     }
+    /// The text of the ACL file that the next start will find. `None` if it is unknown, as with a pipe, whose read could wait
+    /// forever.
+    fn peek_acl_file(&mut self, path: &[u8]) -> Option<Vec<u8>> {
+        self.read_acl_file(path).ok()
+    }
     /// Replaces the ACL file atomically.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! DEBUG subcommands that damage or end the process, for tests of crash reports and of recovery.
 
-use crate::admin::config;
+use crate::acl;
 use crate::ctx::ServerCtx;
 use crate::persistence::prepare_shutdown;
 use dovetail_base::Micros;
@@ -28,7 +28,7 @@ pub(super) fn restart(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let pause = pause(args)?;
     if !ctx.server.identity.config_file.is_empty() {
         // Drop the error's details: the rewrite has already put them in the server's log.
-        let done = config::rewrite_quietly(ctx, Config::rewrite);
+        let done = acl::rewrite_config(ctx, Config::rewrite);
         done.map_err(|_| CmdError::fixed(RESTART_FAILED))?;
     }
     prepare_shutdown(ctx, ShutdownOptions::default()).map_err(|()| RESTART_FAILED)?;
