@@ -234,6 +234,11 @@ impl Selector {
         }
     }
 
+    /// Whether the selector has a rule for keys.
+    pub(super) const fn has_key_patterns(&self) -> bool {
+        !matches!(&self.keys, Names::Matching(rules) if rules.is_empty())
+    }
+
     /// Whether any key may be written.
     pub(super) fn writes_any_key(&self) -> bool {
         match &self.keys {

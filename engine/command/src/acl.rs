@@ -12,7 +12,7 @@ use dovetail_base::DbIndex;
 use dovetail_resp::Args;
 use std::rc::Rc;
 
-pub use dovetail_acl::KeyAccess;
+pub use dovetail_acl::{KeyAccess, KeyScope};
 
 /// The parts of a request that an ACL check needs.
 #[derive(Clone, Copy, Debug)]
@@ -236,6 +236,12 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         let delegated = self.acl.delegated.as_ref();
         user.is_none_or(|user| user.selectors_for(self.command, db).any(&allows))
             && delegated.is_none_or(|rules| rules.selectors().iter().any(&allows))
+    }
+
+    /// The keys that the running command may list or flush.
+    #[must_use]
+    pub fn key_scope(&self) -> KeyScope {
+        KeyScope::new(self.user(), self.command)
     }
 
     /// Whether the client's ACL rules let this request read all keys. Needed for commands such as SORT with BY or

@@ -20,6 +20,7 @@ mod health;
 mod hidden_data;
 mod image;
 mod index_metrics;
+mod key_patterns;
 mod large_pages;
 mod library;
 mod listening;

@@ -1,14 +1,16 @@
 //! KEYS, SCAN and RANDOMKEY.
 
 use super::row;
+use dovetail_base::DbIndex;
 use dovetail_base::glob::{CaseFold, is_pattern};
+use dovetail_command::acl::KeyScope;
 use dovetail_command::cursor::Cursor;
 use dovetail_command::options::is;
 use dovetail_command::rows::SPECIAL;
 use dovetail_command::scan::{NameFilter, ScanCommand, ScanOptions, reply_scan};
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, Ctx, Flags, Outcome, Spec};
-use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of, type_name_of};
 use dovetail_resp::Args;
 
@@ -39,18 +41,23 @@ pub(crate) const SPECS: &[Spec] = &[
 /// The minimum number of hash table positions that one SCAN visits, so that a small database is returned in one
 /// call.
 const STEPS_MIN: u64 = 128;
-/// How many random picks of RANDOMKEY may hit expired keys before it scans the database instead.
+/// How many random picks of RANDOMKEY may hit expired or foreign keys before it scans the database instead.
 const DRAWS: usize = 100;
+
+/// Tells whether a key of `db` may appear in a list: it is in no hidden hash slot, and the user's patterns match it.
+fn listed_keys(keyspace: &Keyspace, db: DbIndex, scope: KeyScope) -> impl Fn(&[u8]) -> bool {
+    move |key| scope.shows_name(db, key) && !keyspace.is_hidden(key)
+}
 
 /// `KEYS pattern`. Replies: all keys that match.
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pattern = args.get(1);
     let db = ctx.keyspace.peek_db(ctx.db);
+    let is_listed = listed_keys(ctx.keyspace, ctx.db, ctx.key_scope());
 
-    // Keys in hidden hash slots (`is_hidden`) are left out of all commands that list keys.
     // A pattern without wildcards names one key, so a lookup is enough.
     if !is_pattern(pattern) && !pattern.contains(&b'\\') {
-        let found = db.peek(&ctx.key(pattern)).is_some() && !ctx.keyspace.is_hidden(pattern);
+        let found = db.peek(&ctx.key(pattern)).is_some() && is_listed(pattern);
         ctx.reply.array(usize::from(found));
         if found {
             ctx.reply.bulk(pattern);
@@ -70,7 +77,7 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut count = 0;
     db.each_key(|entry| {
         let key = entry.key();
-        if filter.accepts(key) && !ctx.keyspace.is_hidden(key) {
+        if filter.accepts(key) && is_listed(key) {
             ctx.reply.bulk(key);
             count += 1;
         }
@@ -85,42 +92,51 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: a key; null in an empty database.
-fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+/// Replies: a key; null if the client can see none.
+fn randomkey(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
+    let scope = ctx.key_scope();
+    let has_patterns = !scope.shows_all();
+    let is_listed = listed_keys(ctx.keyspace, ctx.db, scope);
 
-    // Try a bounded number of random keys. One is not visible if it has expired, or if its hash
-    // slot is hidden from commands that list keys.
     for _ in 0..DRAWS {
         let Some(drawn) = db.sample(ctx.rng.bits()) else {
-            break;
+            ctx.reply.null();
+            return Ok(());
         };
         // `peek` does not return an expired key, and marks it for removal.
-        let is_visible = !ctx.keyspace.is_hidden(drawn.key());
-        if is_visible && db.peek(&ctx.keyspace.key(drawn.key())).is_some() {
+        if is_listed(drawn.key()) && db.peek(&ctx.keyspace.key(drawn.key())).is_some() {
             ctx.reply.bulk(drawn.key());
             return Ok(());
         }
     }
 
-    // The draws have found no visible key, so take the first one that a scan finds.
+    // The draws have found no visible key, so take the first one after a random place, or else the very first.
+    let budget = ctx.budget(args);
     let mut found = false;
-    let mut cursor = 0;
-    loop {
-        cursor = db.scan(cursor, &mut |entry| {
-            if !found && !ctx.keyspace.is_hidden(entry.key()) {
-                ctx.reply.bulk(entry.key());
-                found = true;
+    for mut cursor in [ctx.rng.bits(), 0] {
+        loop {
+            let mut seen = 0;
+            cursor = db.scan(cursor, &mut |entry| {
+                seen += 1;
+                if !found && is_listed(entry.key()) {
+                    ctx.reply.bulk(entry.key());
+                    found = true;
+                }
+            });
+            if found {
+                return Ok(());
             }
-        });
-        if found || cursor == 0 {
-            break;
+            // Otherwise, a user without keys could stop all other clients with each call.
+            if has_patterns {
+                budget.spend(seen)?;
+            }
+            if cursor == 0 {
+                break;
+            }
         }
     }
-
-    if !found {
-        ctx.reply.null();
-    }
+    ctx.reply.null();
     Ok(())
 }
 
@@ -132,6 +148,7 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = ScanOptions::read(args, 2, ScanCommand::Keys)?;
     let budget = ctx.budget(args);
     let filter = options.filter(&budget);
+    let is_listed = listed_keys(ctx.keyspace, ctx.db, ctx.key_scope());
 
     let db = ctx.keyspace.peek_db(ctx.db);
     let start = ctx.reply.position();
@@ -143,7 +160,7 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         |position, seen| {
             db.scan(position, &mut |entry| {
                 *seen += 1;
-                let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
+                let is_wanted = filter.accepts(entry.key()) && is_listed(entry.key());
                 if is_wanted && is_of_kind(entry, options.kind) {
                     ctx.reply.bulk(entry.key());
                     written += 1;

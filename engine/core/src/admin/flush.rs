@@ -1,6 +1,7 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
 use super::row;
+use crate::acl::check_database;
 use crate::ctx::{Caller as _, ServerCtx, ServerSpec};
 use crate::memory::{free_all_now, is_worth_waiting_for};
 use crate::persistence::save_empty_snapshot;
@@ -63,6 +64,9 @@ fn refuse_if_keys_may_return(ctx: &ServerCtx<'_>) -> Outcome {
 
 fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
+    for db in (0..).map(DbIndex).take(ctx.keyspace.count()) {
+        check_database(ctx, db, db)?;
+    }
     refuse_if_keys_may_return(ctx)?;
     announce_flush(ctx, None);
     module::drop_blocks(ctx);
@@ -79,6 +83,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
+    check_database(ctx, ctx.db, ctx.db)?;
     refuse_if_keys_may_return(ctx)?;
     announce_flush(ctx, Some(ctx.db));
     ctx.keyspace.flush(ctx.db);
@@ -154,6 +159,11 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let db_index = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
     let first = db_index(first)?;
     let second = db_index(second)?;
+    // Each key is removed from one database, and written to the other.
+    for db in [first, second] {
+        check_database(ctx, db, first)?;
+        check_database(ctx, db, second)?;
+    }
     if !ctx.replays_records() {
         refuse_if_keys_become_evictable(ctx, first, second)?;
         refuse_if_keys_become_evictable(ctx, second, first)?;

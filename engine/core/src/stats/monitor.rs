@@ -1,8 +1,10 @@
 //! The lines that MONITOR clients get.
 
 use super::redact::redacted;
+use crate::acl::shows_request;
 use crate::client::{SessionFlags, send_message};
 use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_acl::KeyScope;
 use dovetail_command::CommandId;
 use dovetail_command::spec::Flags;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
@@ -45,12 +47,13 @@ pub(crate) fn show_script_to_monitors(
     }
 }
 
-/// Sends a line to all MONITOR clients. It names `origin`, or the client's address if there is none.
+/// Sends a line to the MONITOR clients that may read its keys. It names `origin`, or the client's address if there is none.
 #[cold]
 fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) {
     let mut line = ReplyBuf::new();
     *line.tail() = monitor_line(ctx, args, origin).into_bytes();
 
+    let command = ctx.acl.command(b"monitor").unwrap_or_default();
     for monitor in ctx.server.clients.monitors().to_vec() {
         let conn = ctx.server.clients.get(monitor);
         if conn.is_none_or(|conn| conn.session().has(SessionFlags::REPLY_OFF)) {
@@ -60,7 +63,10 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
             conn.is_some_and(|conn| conn.session().has(SessionFlags::MONITOR)),
             "{monitor:?} would see the commands of all clients"
         );
-        send_message(ctx, monitor, &mut line);
+        let scope = KeyScope::new(conn.and_then(|conn| conn.session().user()), command);
+        if shows_request(&scope, ctx.commands, Some(ctx.db), args) {
+            send_message(ctx, monitor, &mut line);
+        }
     }
 }
 

@@ -59,6 +59,7 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
     let options = ScanOptions::read(args, 2, ScanCommand::Slots)?;
     let budget = ctx.budget(args);
     let filter = options.filter(&budget);
+    let scope = ctx.key_scope();
     let only_slot = options.slot.map(slot).transpose()?;
 
     let start = ctx.reply.position();
@@ -103,7 +104,9 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
         place.position = db.scan_slot(place.slot, place.position, keys_max, &mut |entry| {
             seen += 1;
             let has_type = |kind| is(kind, type_name_of(entry).as_str());
-            let is_wanted = filter.accepts(entry.key()) && options.kind.is_none_or(has_type);
+            let is_wanted = filter.accepts(entry.key())
+                && scope.shows_name(ctx.db, entry.key())
+                && options.kind.is_none_or(has_type);
             // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());

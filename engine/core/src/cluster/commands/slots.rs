@@ -1,6 +1,7 @@
 //! CLUSTER subcommands about hash slots: their owners, and their keys.
 
 use super::{bus, finish, handover, has_keys, node_id, refusal, require_cluster, slot, valid_slot};
+use crate::acl::check_slot;
 use crate::ctx::ServerCtx;
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
@@ -118,6 +119,7 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let slot = slot(args.get(2))?;
+    check_slot(ctx, slot)?;
     ctx.server
         .migrations
         .refuse_if_granted(|granted| granted == slot)?;
@@ -168,7 +170,11 @@ pub(super) fn get_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     } else {
         most
     };
-    let keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, most);
+    let scope = ctx.key_scope();
+    let searched = if scope.shows_all() { most } else { usize::MAX };
+    let mut keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, searched);
+    keys.retain(|key| scope.shows_name(ctx.db, key));
+    keys.truncate(most);
     ctx.reply.bulks(keys);
     Ok(())
 }

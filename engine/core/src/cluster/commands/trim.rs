@@ -6,6 +6,7 @@
 use super::migration::view;
 use super::slots::REMOVED_AT_ONCE;
 use super::{replicas, slot_pairs};
+use crate::acl::check_slot;
 use crate::client::SessionFlags;
 use crate::cluster::slot_migration::table::SlotEvent;
 use crate::ctx::{Caller as _, ServerCtx};
@@ -60,6 +61,8 @@ fn leave_to_cleanup(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
         let text = format!("ERR the slot {slot} is served by this node");
         return Err(CmdError::text(text));
     }
+
+    slots.iter().try_for_each(|slot| check_slot(ctx, slot))?;
 
     let migrations = &mut *ctx.server.migrations;
     if migrations.overlapping(slots).is_some() {

@@ -6,6 +6,7 @@
 use super::top_keys::TopKey;
 use super::tracker::{Session, SessionOptions, SessionUsage, Totals};
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use dovetail_acl::KeyScope;
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterView, SLOTS, SlotSet};
 use dovetail_command::options::{Options, is, parse_as, parse_positive};
@@ -190,7 +191,9 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Replies: an array with a map for each key, the hottest one first.
 fn list(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
-    let keys = ctx.server.stats.hot_keys.hottest(ctx.now.monotonic);
+    let scope = ctx.key_scope();
+    let mut keys = ctx.server.stats.hot_keys.hottest(ctx.now.monotonic);
+    keys.retain(|key| scope.shows_name(key.db, key.name));
     ctx.reply.array(keys.len());
     for key in keys {
         ctx.reply.map(3);
@@ -214,7 +217,8 @@ fn get(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         (None, Some(bus)) => bus.present_view().slots_of_shard().ranges(),
         (None, None) => vec![(0, SLOTS - 1)],
     };
-    write_session(&mut ctx.reply, session, &ranges, usage);
+    let scope = ctx.key_scope();
+    write_session(&mut ctx.reply, session, &ranges, usage, &scope);
     Ok(())
 }
 
@@ -250,6 +254,7 @@ fn write_session(
     session: &Session,
     ranges: &[(u16, u16)],
     usage: SessionUsage,
+    scope: &KeyScope,
 ) {
     let by_cpu = session.by_cpu();
     let by_net = session.by_net();
@@ -294,10 +299,10 @@ fn write_session(
     }
     if let Some(keys) = by_cpu {
         let micros = |nanos: u64| nanos.div_ceil(1000);
-        write_keys(reply, "by-cpu-time-us", &keys, micros);
+        write_keys(reply, "by-cpu-time-us", keys, scope, micros);
     }
     if let Some((keys, _)) = by_net {
-        write_keys(reply, "by-net-bytes", &keys, |bytes| bytes);
+        write_keys(reply, "by-net-bytes", keys, scope, |bytes| bytes);
     }
 }
 
@@ -317,7 +322,14 @@ fn write_slot_ranges(reply: &mut Reply<'_>, ranges: &[(u16, u16)]) {
 }
 
 /// Writes the field `name` with a flat array: each key, followed by its measured value.
-fn write_keys(reply: &mut Reply<'_>, name: &str, keys: &[TopKey<'_>], shown: fn(u64) -> u64) {
+fn write_keys(
+    reply: &mut Reply<'_>,
+    name: &str,
+    mut keys: Vec<TopKey<'_>>,
+    scope: &KeyScope,
+    shown: fn(u64) -> u64,
+) {
+    keys.retain(|key| scope.shows_name(key.db, key.name));
     reply.field(name).array(2 * keys.len());
     for key in keys {
         reply.bulk(key.name);

@@ -1,13 +1,15 @@
 //! SLOWLOG and COMMANDLOG: commands that were slow, or had a large request or reply.
 
-use super::log::SlowLog;
+use super::log::{SlowEntry, SlowLog};
+use crate::acl::shows_request;
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
 use crate::stats::state::Stats;
+use dovetail_acl::KeyScope;
 use dovetail_command::options::{is, parse_as};
 use dovetail_command::rows::{ALL_NODES, ANY_STATE};
-use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
-use dovetail_resp::{Args, Reply};
+use dovetail_command::{CmdError, CommandTable, Flags, Group, Outcome, refuse};
+use dovetail_resp::{Args, OwnedArgs, Reply};
 
 /// The default count of SLOWLOG GET.
 const SHOWN: usize = 10;
@@ -82,7 +84,9 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 
 fn log_get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = count(args.get(2))?;
-    show(&mut ctx.reply, log(ctx.server.stats, args.get(3))?, count)
+    let scope = ctx.key_scope();
+    let log = log(ctx.server.stats, args.get(3))?;
+    show(&mut ctx.reply, log, count, &scope, ctx.commands)
 }
 
 fn log_len(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -99,13 +103,16 @@ fn log_reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
-    show(&mut ctx.reply, &ctx.server.stats.slowlog, count)
+    let scope = ctx.key_scope();
+    let log = &ctx.server.stats.slowlog;
+    show(&mut ctx.reply, log, count, &scope, ctx.commands)
 }
 
 /// Replies: where slow requests spent their time: queue, execution, disk and replicas. SLOWLOG GET omits these
 /// times, because some clients accept exactly six fields per entry.
 fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
+    let scope = ctx.key_scope();
     let reply = &mut ctx.reply;
     let log = &ctx.server.stats.slow_replies.log;
 
@@ -123,7 +130,7 @@ fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ] {
             reply.field(name).unsigned(number);
         }
-        reply.field("command").bulks(&entry.args);
+        write_request(reply.field("command"), entry, &scope, ctx.commands);
         reply.field("client").bulk(entry.client.as_bytes());
         reply.field("client-name").bulk(&entry.name);
     }
@@ -171,7 +178,13 @@ fn log<'o>(stats: &'o mut Stats, arg: &[u8]) -> Result<&'o mut SlowLog, CmdError
 }
 
 /// Replies with the `count` newest entries of `log`.
-fn show(reply: &mut Reply<'_>, log: &SlowLog, count: usize) -> Outcome {
+fn show(
+    reply: &mut Reply<'_>,
+    log: &SlowLog,
+    count: usize,
+    scope: &KeyScope,
+    commands: &CommandTable,
+) -> Outcome {
     debug_assert!(
         log.iter()
             .take(count)
@@ -184,9 +197,24 @@ fn show(reply: &mut Reply<'_>, log: &SlowLog, count: usize) -> Outcome {
         reply.unsigned(entry.id);
         reply.unsigned(entry.unix_secs);
         reply.unsigned(entry.amount);
-        reply.bulks(&entry.args);
+        write_request(reply, entry, scope, commands);
         reply.bulk(entry.client.as_bytes());
         reply.bulk(&entry.name);
     }
     Ok(())
+}
+
+/// Writes the request of `entry`. If it has keys that the user may not read, only the name of its command appears.
+fn write_request(
+    reply: &mut Reply<'_>,
+    entry: &SlowEntry,
+    scope: &KeyScope,
+    commands: &CommandTable,
+) {
+    let words: Vec<&[u8]> = entry.args.iter().map(AsRef::as_ref).collect();
+    if shows_request(scope, commands, None, &OwnedArgs::from_argv(&words).args()) {
+        reply.bulks(words);
+    } else {
+        reply.bulks([words[0], b"(redacted)"]);
+    }
 }

@@ -1,0 +1,114 @@
+//! Applies key patterns to commands that delete or show keys which their requests do not name.
+
+use super::log_denial;
+use crate::ctx::ServerCtx;
+use dovetail_acl::{Denied, DeniedFor, DeniedIn, KeyScope};
+use dovetail_base::DbIndex;
+use dovetail_command::keys::find_key;
+use dovetail_command::spec::KeyFlags;
+use dovetail_command::{CmdError, CommandTable, Outcome, Server as _};
+use dovetail_dataset::keyspace::{Db, Entry};
+use dovetail_resp::Args;
+
+const FOREIGN_KEY: CmdError = CmdError::fixed(
+    "NOPERM This command would touch keys that the user may not write. Delete the user's own keys with SCAN and UNLINK, \
+     give it a database of its own, or add the rule %W~* to it",
+);
+
+/// How many keys of a slot one step of the search visits.
+const SLOT_STEP: usize = 1000;
+
+/// Refuses the running command if the database `db` has a key that the user may not write in the database `written`.
+pub(crate) fn check_database(ctx: &mut ServerCtx<'_>, db: DbIndex, written: DbIndex) -> Outcome {
+    check(ctx, db, written, |keys, cursor, visit| {
+        keys.scan(cursor, visit)
+    })
+}
+
+/// Refuses the running command if `slot` has a key, in any database, that the user may not write.
+pub(crate) fn check_slot(ctx: &mut ServerCtx<'_>, slot: u16) -> Outcome {
+    for db in (0..).map(DbIndex).take(ctx.keyspace.count()) {
+        check(ctx, db, db, |keys, cursor, visit| {
+            keys.scan_slot(slot, cursor, SLOT_STEP, visit)
+        })?;
+    }
+    Ok(())
+}
+
+/// `step` visits some keys from a cursor on, and returns the next cursor. The search ends at the first foreign key.
+fn check(
+    ctx: &mut ServerCtx<'_>,
+    db: DbIndex,
+    written: DbIndex,
+    step: impl Fn(&Db, u64, &mut dyn FnMut(Entry<'_>)) -> u64,
+) -> Outcome {
+    let keys = ctx.keyspace.peek_db(db);
+    if keys.is_empty() || ctx.replays_records() {
+        return Ok(());
+    }
+    let scope = ctx.key_scope();
+    if scope.writes_all(written) {
+        return Ok(());
+    }
+
+    let mut foreign: Option<Box<[u8]>> = None;
+    let mut cursor = 0;
+    loop {
+        cursor = step(keys, cursor, &mut |entry| {
+            if foreign.is_none() && !scope.writes(written, entry.key()) {
+                foreign = Some(entry.key().into());
+            }
+        });
+        if let Some(key) = foreign {
+            return Err(deny(ctx, key));
+        }
+        if cursor == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// The name of `key` goes only into ACL LOG, because it may be a secret.
+fn deny(ctx: &mut ServerCtx<'_>, key: Box<[u8]>) -> CmdError {
+    let context = if ctx.server.is_in_script() {
+        DeniedIn::Script
+    } else if ctx.may_block() {
+        DeniedIn::Request
+    } else {
+        DeniedIn::Transaction
+    };
+    let user = ctx.user().map(|user| user.name().into());
+    let denied = Denied {
+        reason: DeniedFor::Key,
+        context,
+        object: key,
+        user: user.unwrap_or_default(),
+    };
+    log_denial(ctx, denied);
+    FOREIGN_KEY
+}
+
+/// Whether a user with this `scope` may see the request `args` of another client, because it may read all keys there. False
+/// if the keys cannot be found, as in an entry of the slow log that was cut short.
+pub(crate) fn shows_request(
+    scope: &KeyScope,
+    commands: &CommandTable,
+    db: Option<DbIndex>,
+    args: &Args<'_>,
+) -> bool {
+    if scope.shows_all() {
+        return true;
+    }
+    let Ok(command) = commands.resolve(args) else {
+        return false;
+    };
+    let spec = commands.row(command).spec;
+    if !spec.accepts(args) {
+        return false;
+    }
+
+    let hidden = find_key(spec, args, |key| {
+        !key.flags.intersects(KeyFlags::NOT_KEY) && !scope.shows_value(db, args.get(key.index))
+    });
+    matches!(hidden, Ok(None))
+}
