@@ -52,11 +52,7 @@ pub(crate) struct TakenLine {
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
-    let mut config = if container::is_inside() {
-        Config::in_container()
-    } else {
-        Config::default()
-    };
+    let mut config = container::default_config();
     backends.register(&mut config)?;
     let commands = command_table(backends);
     load_into(config, sources, commands.catalog(), commands, |_| false)

@@ -4,6 +4,8 @@
 
 use crate::invocation::{self, Invocation};
 use crate::secrets;
+use dovetail_backends::sys::interfaces;
+use dovetail_config::Config;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
@@ -12,6 +14,15 @@ use std::{env, fs};
 /// Whether the defaults and rules for containers apply.
 pub(crate) fn is_inside() -> bool {
     env::var_os("DOVETAIL_CONTAINER").is_some_and(|value| value == "yes")
+}
+
+/// The configuration of this process before it has read any line.
+pub(crate) fn default_config() -> Config {
+    if is_inside() {
+        Config::in_container(interfaces::subnets())
+    } else {
+        Config::default()
+    }
 }
 
 /// The command line of the container's first server or sentinel. It need not be process 1: a shell or an init process may

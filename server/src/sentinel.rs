@@ -48,12 +48,12 @@ pub(crate) struct Directives {
 /// # Errors
 /// With the full text for standard error.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Directives)> {
-    let mut config = Config::default();
+    let mut config = container::default_config();
     backends.register(&mut config)?;
     config.network.port = DEFAULT_PORT;
     // Clients and other sentinels connect from anywhere. Until the operator sets the directive, they cannot reconfigure it.
     config.network.protected_mode = false;
-    config.set_derived("protected-mode", !container::is_inside());
+    config.set_derived("protected-mode", true);
 
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     let mut loaded = config_file::load_into(

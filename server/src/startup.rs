@@ -377,11 +377,19 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
 
 /// Warns if anyone on the network can use the server. After a swap, this may be the only sign that a password was left behind.
 fn warn_if_open(config: &Config, needs_login: bool, log: &Log) {
-    if !needs_login && admits_other_machines(config) {
-        let line = "WARNING: the server does not require authentication, so anyone who can reach it over the network can read \
-                    and change all data. Set a password with requirepass, or restrict the addresses with bind";
-        log.line(log_event::NO_PASSWORD, line);
+    if needs_login || !admits_other_machines(config) {
+        return;
     }
+    let who = if config.is_derived("protected-mode") {
+        "from a private address or through a proxy"
+    } else {
+        "over the network"
+    };
+    let line = format!(
+        "WARNING: the server does not require authentication, so anyone who can reach it {who} can read and change all \
+         data. Set a password with requirepass, or restrict the addresses with bind"
+    );
+    log.line(log_event::NO_PASSWORD, &line);
 }
 
 /// Whether a client on another machine can connect without a password or a certificate, if the default user needs none.

@@ -27,6 +27,7 @@ pub mod fatal_signal;
 pub mod file;
 pub mod file_ring;
 pub(crate) mod inherited;
+pub mod interfaces;
 #[cfg(not(portable))]
 mod linux;
 pub mod memory;

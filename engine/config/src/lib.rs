@@ -36,6 +36,7 @@ mod parameters;
 mod passwords;
 mod rewrite;
 mod setting;
+mod subnet;
 mod suggest;
 pub mod text;
 mod tiering;
@@ -94,6 +95,7 @@ pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,
 };
+pub use subnet::Subnet;
 pub use suggest::suggestion_for;
 
 /// The version of Redis that written files and payloads name as their origin. Clients, scripts and operators
@@ -145,8 +147,8 @@ pub struct Config {
     pub test_aids: TestAids,
     /// Where `requirepass` and the default user were set at the start.
     pub password_places: PasswordPlaces,
-    /// Whether the server runs in the container image, which has its own defaults.
-    is_in_container: bool,
+    /// The subnets of the server's container; `None` unless it runs in the image, which has its own defaults.
+    container_subnets: Option<Vec<Subnet>>,
     /// The memory limit of the process in bytes, if the host has found one.
     process_memory_limit: Option<u64>,
     /// The directives whose present value the server has chosen.
@@ -165,25 +167,23 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults of the image for containers.
+    /// The defaults of the image, for a container with these `subnets`.
     #[must_use]
-    pub fn in_container() -> Self {
+    pub fn in_container(subnets: Vec<Subnet>) -> Self {
         let mut config = Self {
-            is_in_container: true,
+            container_subnets: Some(subnets),
             ..Self::default()
         };
-        // The operator decides who can reach a container over the network, so protected mode is not needed.
+        // Other containers must be able to connect. While the value is derived, the image still refuses public addresses.
         config.network.protected_mode = false;
+        config.set_derived("protected-mode", true);
         config
     }
 
-    /// Returns the default configuration: that of the container image if the server runs in it, else the usual one.
-    fn defaults(&self) -> Self {
-        if self.is_in_container {
-            Self::in_container()
-        } else {
-            Self::default()
-        }
+    /// Whether the server runs in the container image.
+    #[must_use]
+    pub const fn is_in_container(&self) -> bool {
+        self.container_subnets.is_some()
     }
 
     /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are

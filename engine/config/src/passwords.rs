@@ -76,6 +76,8 @@ impl Config {
     #[must_use]
     pub fn defaults_with_origins(&self) -> Self {
         Self {
+            container_subnets: self.container_subnets.clone(),
+            derived: self.derived.clone(),
             from_environment: self.from_environment.clone(),
             password_places: self.password_places.clone(),
             ..Self::default()

@@ -200,7 +200,11 @@ impl Config {
     /// The lines for the present value of each directive, and for the users. Each says whether it must be
     /// written, or only replaces a line that the file has already.
     fn new_lines(&self, users: Option<&[Vec<u8>]>, has_includes: bool) -> Vec<NewLines> {
-        let mut default = self.defaults();
+        let mut default = Self::default();
+        // In the image, either value of `protected-mode` means something else than no line.
+        if self.is_in_container() {
+            default.network.protected_mode = !self.network.protected_mode;
+        }
         // The default depends on the passwords, so the addresses that an operator has chosen always need a line.
         if self.network.bind == default.network.bind {
             default.network.bind = Addresses::everywhere();
@@ -231,6 +235,7 @@ impl Config {
             };
             let lines = match included_has_changed {
                 _ if self.is_from_environment(row.name) => Vec::new(),
+                None if self.is_derived(row.name) && row.name == "protected-mode" => Vec::new(),
                 None if self.is_derived(row.name) => row.lines(self, self),
                 None => row.lines(self, &default),
                 Some(true) => replacing(Need::Always),

@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::client::{
     Origin, SessionFlags, on_accept_failed, on_accepted, on_drained, on_end_of_input, on_filling,
-    on_output_lost, on_stalled, remove_client,
+    on_output_lost, on_stalled, refuse_public_node, remove_client,
 };
 use crate::cluster::{is_for_bus, pass_to_bus};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
@@ -41,6 +41,13 @@ impl Engine {
         let server = &mut self.server;
         if is_for_bus(server, &event) {
             server.dormant_steps.wake();
+            if let Event::Accepted {
+                conn, socket_info, ..
+            } = &event
+                && refuse_public_node(server, *conn, socket_info)
+            {
+                return;
+            }
             return pass_to_bus(server, event);
         }
 

@@ -106,6 +106,7 @@ log_events! {
     LOCAL_ONLY Notice "local-only" "Only local clients can connect.";
     NO_PASSWORD Warning "no-password" "Anyone who can reach the server over the network can use it without a password.";
     PASSWORD_CONFLICT Warning "password-conflict" "`requirepass` and the line of the default user disagree.";
+    PUBLIC_NODE_REFUSED Warning "public-node-refused" "The container image has no password, and has refused a connection to the cluster bus from a public address.";
     BACKLOG_LIMITED Warning "backlog-limited" "The operating system limit is lower than `tcp-backlog`.";
     OPEN_FILES_RAISED Notice "open-files-raised" "The open file limit was raised to accommodate `maxclients`.";
     OPEN_FILES_LIMITED Warning "open-files-limited" "The open file limit is too low for `maxclients`.";

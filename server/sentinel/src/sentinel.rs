@@ -89,7 +89,7 @@ fn network(server: &ServerConfig) -> Network {
         port: if prefers_tls { tls.tls_port } else { port },
         uses_tls: tls.tls_replication,
         password: server.security.requirepass.expose().to_vec(),
-        protects_configuration: server.is_derived("protected-mode"),
+        protects_configuration: server.is_derived("protected-mode") && !server.is_in_container(),
     }
 }
 

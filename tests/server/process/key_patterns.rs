@@ -152,7 +152,7 @@ fn the_requests_of_others_stay_hidden(setup: &Setup) -> Result<()> {
     monitor.expect("MONITOR", OK)?;
     admin.expect("MSET shop:2 open login:9f3a ann", OK)?;
     admin.expect("SET shop:1 closed", OK)?;
-    let line = monitor.read_value()?.text();
+    let line = monitor.read()?.text();
     ensure!(line.ends_with(r#""SET" "shop:1" "closed""#), "{line}");
 
     for request in ["SLOWLOG GET -1", "COMMANDLOG GET -1 slow", "HOTKEYS GET"] {

@@ -19,6 +19,7 @@ mod half_closed;
 mod health;
 mod hidden_data;
 mod image;
+mod image_networks;
 mod index_metrics;
 mod key_patterns;
 mod large_pages;

@@ -58,17 +58,17 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
         output_of(Command::new("chmod").arg("+x").arg(&helm))?;
     }
     let chart = workspace.root.join("server/packaging/helm/dovetail");
-    output_of(Command::new(&helm).args(["lint", "--strict"]).arg(&chart))?;
+    output_of(program(&helm, "lint --strict --set passwordSecret=secret").arg(&chart))?;
+    check_password(&helm, &chart)?;
 
     let render = |values: &str| {
-        let mut command = program(&helm, "template test --namespace shop --set");
+        let mut command = program(
+            &helm,
+            "template test --namespace shop --set passwordSecret=secret --set",
+        );
         output_of(command.arg(values).arg(&chart))
     };
-    for (values, sets) in [
-        ("replicas=0", 1),
-        ("replicas=2,passwordSecret=secret", 2),
-        ("members=3,passwordSecret=secret", 1),
-    ] {
+    for (values, sets) in [("replicas=0", 1), ("replicas=2", 2), ("members=3", 1)] {
         let rendered = render(values)?;
         let found = rendered.matches("kind: StatefulSet").count();
         if found != sets {
@@ -104,13 +104,34 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
+/// Without a password, the chart renders only if the operator has chosen `protected-mode`.
+fn check_password(helm: &Path, chart: &Path) -> Result<()> {
+    for values in ["replicas=0", "config=null", "config.protected-mode=null"] {
+        let mut template = program(helm, "template test --set");
+        let output = template.arg(values).arg(chart).output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            !output.status.success() && error.contains("the servers have no password"),
+            "with {values}, the chart does not ask for a password: {error}"
+        );
+    }
+
+    for (value, line) in [("no", "no"), ("false", "no"), ("yes", "yes")] {
+        let words = format!("template test --set config.protected-mode={value}");
+        let rendered = output_of(program(helm, &words).arg(chart))?;
+        let line = format!("protected-mode {line}\n");
+        ensure!(rendered.contains(&line), "no `{line}` in:\n{rendered}");
+    }
+    Ok(())
+}
+
 /// Renders the longest release name that Helm allows, with the kind of version that Flux gives to a chart from Git.
 fn check_names(helm: &Path, chart: &Path) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut package = program(helm, "package --version 1.0.0+0123abcd --destination");
     output_of(package.arg(folder.path()).arg(chart))?;
 
-    let mut template = program(helm, "template --set replicas=1");
+    let mut template = program(helm, "template --set replicas=1,passwordSecret=secret");
     template.arg("r".repeat(53));
     let rendered = output_of(template.arg(folder.path().join("dovetail-1.0.0+0123abcd.tgz")))?;
     ensure!(

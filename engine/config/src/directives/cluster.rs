@@ -7,6 +7,7 @@ use crate::directive::group;
 use crate::error::{BusPortError, ConfigError};
 use crate::lists::SlotStats;
 use crate::setting::{Kind, Text};
+use crate::subnet::Subnet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The distance between the port for clients and that of the cluster bus, unless `cluster-port` is set.
@@ -49,36 +50,6 @@ fn check_ipv4(address: &[u8]) -> Result<(), ConfigError> {
 
 fn check_ipv6(address: &[u8]) -> Result<(), ConfigError> {
     ConfigError::unless(is_address::<Ipv6Addr>(address), "Invalid IPv6 address")
-}
-
-/// A block of IP addresses: `10.0.0.0/8`, or one address.
-struct Subnet {
-    base: IpAddr,
-    /// How many bits at the end of an address may differ from `base`.
-    host_bits: u32,
-}
-
-impl Subnet {
-    /// The subnets in `text`, which spaces separate; `None` for text that is no subnet.
-    fn all_in(text: &str) -> impl Iterator<Item = Option<Self>> {
-        text.split_ascii_whitespace().map(|arg| {
-            let mut parts = arg.splitn(2, '/');
-            let base: IpAddr = parts.next()?.parse().ok()?;
-            let bits: u32 = if base.is_ipv4() { 32 } else { 128 };
-            let prefix = parts.next().map_or(Ok(bits), str::parse).ok()?;
-            let host_bits = bits.checked_sub(prefix)?;
-            Some(Self { base, host_bits })
-        })
-    }
-
-    fn contains(&self, ip: IpAddr) -> bool {
-        let different = match (self.base, ip) {
-            (IpAddr::V4(base), IpAddr::V4(ip)) => u128::from(base.to_bits() ^ ip.to_bits()),
-            (IpAddr::V6(base), IpAddr::V6(ip)) => base.to_bits() ^ ip.to_bits(),
-            _ => return false,
-        };
-        different.unbounded_shr(self.host_bits) == 0
-    }
 }
 
 fn check_subnets(text: &[u8]) -> Result<(), ConfigError> {

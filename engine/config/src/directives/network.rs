@@ -97,7 +97,8 @@ group! {
         "unixsocketgroup", Kind::Text, StartOnly, Live;
 
         /// Whether to refuse remote clients when no password is set. If a sentinel has neither this directive nor a
-        /// password, it admits them, but refuses their commands that would reconfigure it.
+        /// password, it admits them, but refuses their commands that would reconfigure it. If the container image has
+        /// neither, it admits only private addresses and its own subnets.
         protected_mode: bool = true,
         "protected-mode", Kind::Bool, Mutable, Live;
 

@@ -11,11 +11,12 @@ use crate::server_state::ServerState;
 use crate::stats::{Counter, Stats};
 use dovetail_acl::{Acl, Denied, DeniedFor, DeniedIn};
 use dovetail_base::ConnId;
-use dovetail_config::Config;
+use dovetail_config::{Config, TlsAuthClients};
 use dovetail_resp::Reply;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
-use dovetail_seam::poller::{CertificateUsers, SocketInfo, SystemError};
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::{CertificateUsers, Close, Endpoint, SocketInfo, SystemError};
 
 /// The error for a client from another machine in protected mode.
 const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode because protected mode is \
@@ -168,9 +169,48 @@ fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &Certifica
     server.host.log(log_event::CERTIFICATE_WITHOUT_USER, &line);
 }
 
-/// Whether `protected-mode` refuses this client: without a required login, only local clients may connect.
+/// Whether `protected-mode` refuses this client: without a required login, only local clients may connect. The container
+/// image also admits its own networks, and clients that had to show a certificate.
 fn is_refused_by_protected_mode(config: &Config, acl: &Acl, conn: &Conn) -> bool {
-    config.network.protected_mode && !acl.default_user().needs_login() && !conn.session.is_local()
+    let session = &conn.session;
+    if acl.default_user().needs_login() || session.is_local() {
+        return false;
+    }
+    let has_certificate =
+        session.has(SessionFlags::ENCRYPTED) && config.tls.tls_auth_clients == TlsAuthClients::Yes;
+    config.network.protected_mode || (!has_certificate && is_public(config, &session.socket_info))
+}
+
+/// Closes a new connection to the cluster bus if the container image would refuse it as a client. Otherwise, anyone could join
+/// the cluster and take its slots. Returns whether it has closed it.
+pub(crate) fn refuse_public_node(
+    server: &mut ServerState,
+    id: ConnId,
+    socket: &SocketInfo,
+) -> bool {
+    let is_open = !server.acl.default_user().needs_login() && !server.config.tls.tls_cluster;
+    if !is_open || !is_public(&server.config, socket) {
+        return false;
+    }
+
+    server.out.actions.push(Action::Close(id, Close::Now));
+    let event = log_event::PUBLIC_NODE_REFUSED;
+    if server.clients.may_warn(event, server.now) {
+        let line = format!(
+            "The cluster bus has refused {}, because it connects from a public address and no password is set. If it is \
+             a node of this cluster, set requirepass and masterauth on all nodes, or protected-mode no",
+            socket.peer
+        );
+        server.host.log(event, &line);
+    }
+    true
+}
+
+fn is_public(config: &Config, socket: &SocketInfo) -> bool {
+    let (Endpoint::Ip(peer), Endpoint::Ip(local)) = (&socket.peer, &socket.local) else {
+        return false;
+    };
+    config.is_outside_container_networks(peer.ip(), local.ip())
 }
 
 /// Replies with an error and closes the connection.

@@ -39,7 +39,7 @@ mod turn;
 mod users;
 mod waiting;
 
-pub(crate) use accept::{on_accept_failed, on_accepted};
+pub(crate) use accept::{on_accept_failed, on_accepted, refuse_public_node};
 pub(crate) use adopt::{adopt_client, can_adopt};
 pub(crate) use check::check;
 pub(crate) use close::{

@@ -18,8 +18,9 @@ config:
 # from persistence.size, so a busy server keeps less.
 history: ""
 
-# Name of a secret with the key `password`. Without it, every pod of the cluster that reaches the service can read
-# and change the data. To change the password, follow docs/operations/kubernetes.md.
+# Name of a secret with the key `password`. The chart needs it, unless `config` has `protected-mode`. With
+# `protected-mode: no` and no password, everyone who reaches the service can read and change the data. To change the
+# password, follow docs/operations/kubernetes.md.
 passwordSecret: ""
 
 # Name of a secret with the keys `tls.crt`, `tls.key` and `ca.crt`. The servers then accept only TLS. Clients need a

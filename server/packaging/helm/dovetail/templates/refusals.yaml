@@ -4,6 +4,11 @@
 {{- $members := int .Values.members -}}
 {{- $guide := "See docs/operations/kubernetes.md" -}}
 
+{{- /* The chart generates no password, because GitOps tools would replace it in every sync. */ -}}
+{{- if and (not .Values.passwordSecret) (kindIs "invalid" (index (.Values.config | default dict) "protected-mode")) -}}
+  {{- fail (printf "the servers have no password: run `kubectl create secret generic db-password --namespace %s --from-literal=password=PASSWORD`, and add `--set passwordSecret=db-password`. To let in everyone who reaches the service, add `--set config.protected-mode=no` instead. %s" .Release.Namespace $guide) -}}
+{{- end -}}
+
 {{- if and $members (or (lt $members 3) (gt $members 15)) -}}
   {{- fail "members must be 3 to 15, or 0 for a primary without failover" -}}
 {{- end -}}
