@@ -8,11 +8,16 @@ use crate::invocation::Sources;
 use crate::test_server::harmless::{OWN_FILE, keep_harmless};
 use anyhow::{Context as _, Result, anyhow};
 use dovetail_acl::{Acl, Catalog};
-use dovetail_backends::sys::file::{create_replacement, is_device_or_pipe, write_to_device};
+use dovetail_backends::sys::file::{
+    close_to_others, create_replacement, create_secret_replacement, is_device_or_pipe,
+    write_to_device,
+};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, ConfigSource, LoadError, PasswordPlaces, Place, Text, text};
+use dovetail_config::{
+    Config, ConfigSource, LoadError, PasswordPlaces, Place, Text, holds_password, text,
+};
 use dovetail_core::commands::{SERVER_FAMILIES, TEST};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
@@ -394,7 +399,8 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
 }
 
 /// Passes the contents of the file at `path` to `edit`, and replaces the file by the result. Even after a power
-/// loss, the file is either the old or the new one. Keeps its permissions, and creates a missing file.
+/// loss, the file is either the old or the new one. Creates a missing file. Keeps the permissions, except that other
+/// users lose theirs if the text has a password.
 ///
 /// In a container, the file may be a mount point or lie in a read-only directory, so that it cannot be replaced. The
 /// text is then written into the old file. A device or a pipe gets the text, and is neither read nor replaced.
@@ -419,8 +425,12 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = temporary_name(&path);
     let new = edit(&old);
-    let replaced = create_replacement(&temporary, &path)
-        .and_then(|mut file| replace(&mut file, &temporary, &path, &new));
+    let created = if holds_password(&new) {
+        create_secret_replacement(&temporary, &path)
+    } else {
+        create_replacement(&temporary, &path)
+    };
+    let replaced = created.and_then(|mut file| replace(&mut file, &temporary, &path, &new));
     let Err(error) = replaced else {
         return Ok(());
     };
@@ -449,6 +459,9 @@ fn is_irreplaceable(error: &io::Error) -> bool {
 /// Writes `new` into the existing file at `path`. If that fails, writes its text `old` back.
 fn write_in_place(path: &Path, old: &[u8], new: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
+    if holds_password(new) {
+        close_to_others(&file);
+    }
     let put = |text: &[u8]| {
         file.write_all_at(text, 0)?;
         file.set_len(text.len() as u64)?;
@@ -633,8 +646,9 @@ mod tests {
         let path = write_in(&folder, "a.conf", "port 1\nhz 20\n");
         let inode = || std::os::unix::fs::MetadataExt::ino(&fs::metadata(&path).unwrap());
         let before = inode();
-        write_in_place(&path, b"port 1\nhz 20\n", b"port 2\n").unwrap();
-        assert_eq!(fs::read_to_string(&path).unwrap(), "port 2\n");
+        write_in_place(&path, b"port 1\nhz 20\n", b"masterauth a\n").unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "masterauth a\n");
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o007, 0);
         assert_eq!(inode(), before);
         for (code, is_so) in [(16, true), (30, true), (13, true), (18, true), (28, false)] {
             let error = io::Error::from_raw_os_error(code);

@@ -14,6 +14,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -148,8 +149,10 @@ struct FileState {
 
 impl PatientFile {
     fn create(path: &Path) -> io::Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true).mode(0o640);
         Ok(Self {
-            file: Arc::new(File::create_new(path)?),
+            file: Arc::new(options.open(path)?),
             state: Arc::default(),
         })
     }

@@ -3,7 +3,7 @@
 pub use super::os::file::{bypass_cache, evict_from_cache, is_ext4_or_xfs, reserve};
 pub(crate) use super::os::file::{expect_sequential, is_on_network, write_back};
 pub(crate) use super::permissions::copy_mode;
-pub use super::permissions::create_replacement;
+pub use super::permissions::{close_to_others, create_replacement, create_secret_replacement};
 
 use super::permissions::{Readers, would_link_expose};
 use super::{checked, failed, os, retry_interrupted};

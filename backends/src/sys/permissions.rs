@@ -1,5 +1,5 @@
-//! Chooses the permissions of new files, so that a replaced file keeps its mode, and a copy lets nobody read what its original
-//! does not.
+//! Chooses the permissions of new files, so that they are closed to other users, a replaced file keeps its mode, and a copy
+//! lets nobody read what its original does not.
 //!
 //! A file is protected by its own mode and by the directories above it. Those that are above its copy too protect both alike.
 //! ACLs are not considered.
@@ -33,19 +33,18 @@ impl Readers {
     /// The readers of a new file or directory at `path`. If those of its original are unknown, it is private.
     pub(super) fn of_new(path: &Path, access: Access<'_>) -> Self {
         match access {
-            Access::Umask => Self::Everyone,
+            Access::Umask => Self::Group,
             Access::Private => Self::Owner,
-            Access::Like(original) if is_missing(original) => Self::Everyone,
+            Access::Like(original) if is_missing(original) => Self::Group,
             Access::Like(original) => of_copy(original, folder_of(path)).unwrap_or(Self::Owner),
         }
     }
 
-    /// The mode of a new file, before the umask.
+    /// The mode of a new file, before the umask. Other users get no rights, even if they can read the original.
     pub(super) const fn file_mode(self) -> Mode {
         Mode::from_raw_mode(match self {
             Self::Owner => 0o600,
-            Self::Group => 0o640,
-            Self::Everyone => 0o644,
+            Self::Group | Self::Everyone => 0o640,
         })
     }
 
@@ -53,8 +52,7 @@ impl Readers {
     pub(super) const fn folder_mode(self) -> u32 {
         match self {
             Self::Owner => 0o700,
-            Self::Group => 0o750,
-            Self::Everyone => 0o755,
+            Self::Group | Self::Everyone => 0o750,
         }
     }
 
@@ -83,19 +81,45 @@ impl Readers {
 /// # Errors
 /// Those of the system.
 pub fn create_replacement(path: &Path, replaced: &Path) -> io::Result<File> {
-    let first_mode = if is_missing(replaced) { 0o644 } else { 0o600 };
+    create_with_rights(path, replaced, ALL_USERS)
+}
+
+/// Like [`create_replacement`], for a text with passwords: other users lose their rights.
+///
+/// # Errors
+/// Those of the system.
+pub fn create_secret_replacement(path: &Path, replaced: &Path) -> io::Result<File> {
+    create_with_rights(path, replaced, ALL_USERS & !OTHERS)
+}
+
+/// Takes all rights to `file` away from other users, as far as the system allows that.
+pub fn close_to_others(file: &File) {
+    if let Ok(about) = file.metadata() {
+        let mode = about.mode() & ALL_USERS & !OTHERS;
+        // Only the owner may do this, and some file systems have no modes.
+        let _ignored = file.set_permissions(Permissions::from_mode(mode));
+    }
+}
+
+/// Of the mode of `replaced`, the new file gets only the bits that are in `rights`.
+fn create_with_rights(path: &Path, replaced: &Path, rights: u32) -> io::Result<File> {
+    let first_mode = if is_missing(replaced) { 0o640 } else { 0o600 };
     let file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(first_mode)
         .open(path)?;
-    copy_mode(replaced, path);
+    copy_rights(replaced, path, rights);
     Ok(file)
 }
 
 /// Gives the file `to` the mode and the group of the regular file `from`, if there is one.
 pub(crate) fn copy_mode(from: &Path, to: &Path) {
+    copy_rights(from, to, ALL_USERS);
+}
+
+fn copy_rights(from: &Path, to: &Path, rights: u32) {
     let (Ok(old), Ok(new)) = (fs::metadata(from), fs::metadata(to)) else {
         return;
     };
@@ -110,7 +134,7 @@ pub(crate) fn copy_mode(from: &Path, to: &Path) {
         mode_for_another_group(old.mode())
     };
     // Some file systems have no modes, which is no reason to fail a save.
-    let _ignored = fs::set_permissions(to, Permissions::from_mode(mode));
+    let _ignored = fs::set_permissions(to, Permissions::from_mode(mode & rights));
 }
 
 /// The members of another group get only the permissions that they had under `mode`, as other users.
@@ -197,10 +221,10 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_the_readers_of_its_original() {
+    fn a_copy_has_the_readers_of_its_original_but_for_other_users() {
         for (folder, file, expected) in [
-            (0o755, 0o644, 0o644),
-            (0o711, 0o666, 0o644),
+            (0o755, 0o644, 0o640),
+            (0o711, 0o666, 0o640),
             (0o755, 0o640, 0o640),
             (0o750, 0o644, 0o640),
             (0o755, 0o600, 0o600),

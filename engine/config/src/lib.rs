@@ -90,7 +90,7 @@ pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
 pub use parameters::{BackendParameters, ParameterSetting};
-pub use passwords::{PasswordPlaces, Place};
+pub use passwords::{PasswordPlaces, Place, holds_password};
 pub use rewrite::rewrite_users;
 pub use setting::{
     CommandMemory, Kind, MemoryOrPercent, OrAuto, Secret, Setting, Source, SourceAddress, Text,

@@ -1,6 +1,6 @@
-//! Where the operator has set the password of the default user.
+//! Where the operator has set the password of the default user, and which files hold passwords.
 
-use super::{Config, find, text};
+use super::{Config, Kind, find, text};
 use std::fmt;
 
 /// Where a line of the configuration comes from.
@@ -83,4 +83,28 @@ impl Config {
             ..Self::default()
         }
     }
+}
+
+/// Whether the text of a configuration file or an ACL file has a password, or the hash of one.
+#[must_use]
+pub fn holds_password(file: &[u8]) -> bool {
+    text::lines(file).any(|(_, line)| {
+        // The rules of an ACL file need not have balanced quotes.
+        let words = line.split(u8::is_ascii_whitespace);
+        let words = text::split(line).unwrap_or_else(|_| words.map(<[u8]>::to_vec).collect());
+        let [name, values @ ..] = &words[..] else {
+            return false;
+        };
+        let Some((_, row)) = find(name) else {
+            return false;
+        };
+
+        let is_password_rule = |rule: &Vec<u8>| matches!(rule[..], [b'>' | b'#', _, ..]);
+        match (row.name, values) {
+            ("user", rules) => rules.iter().any(is_password_rule),
+            ("sentinel", [option, ..]) => option.to_ascii_lowercase().ends_with(b"-pass"),
+            (_, [value]) => matches!(row.kind, Kind::Secret) && !value.is_empty(),
+            _ => false,
+        }
+    })
 }

@@ -48,7 +48,7 @@ pub enum Open {
 /// Who may read a new file or directory. The umask of the process restricts each of these further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access<'a> {
-    /// All users, as for the snapshots and AOFs of Redis.
+    /// The owner and the group, which may be that of a backup job. Other users never get rights to a new file.
     Umask,
     /// Only the owner, as for a temporary file that only this server reads.
     Private,
@@ -181,7 +181,7 @@ pub type DiskResult<T> = Result<T, DiskError>;
 /// assert_eq!(error.path, Path::new("data/temp"));
 /// ```
 pub trait Disk: fmt::Debug {
-    /// Opens the file at `path`. The owner can read and write new files; others can read them if the umask
+    /// Opens the file at `path`. The owner can read and write new files; the group can read them if the umask
     /// of the process allows it.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use dovetail_cluster::{ClusterRecord, Journal, Version, VersionId};
 use dovetail_seam::error::ErrorKind;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -116,7 +117,7 @@ impl NodeFile {
         for _ in 0..LOCK_ATTEMPTS {
             let mut options = OpenOptions::new();
             let options = options.read(true).write(true).create(true).truncate(false);
-            let file = options.open(&path).map_err(refuse)?;
+            let file = options.mode(0o660).open(&path).map_err(refuse)?;
             // Some file systems do not support locks: after any other error, continue without one.
             let is_locked = !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             // The former owner of the lock may have replaced the file meanwhile.

@@ -1,4 +1,5 @@
-//! A replaced file keeps its mode, temporary files are private, and no copy of a data file is more open than its original.
+//! New files are closed to other users, a replaced file keeps its mode, temporary files are private, and no copy
+//! of a data file is more open than its original.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -11,11 +12,13 @@ use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::run;
 use dovetail_tests::replicas::{quick_replication, replicate_from};
 use dovetail_tests::setup::checker;
-use dovetail_tests::{Server, Setup, one_poller, until};
+use dovetail_tests::{Launch, Node, Server, Setup, one_poller, until};
 
 use crate::checkpoints::{checkpoint, with_checkpoints};
 
 one_poller! {
+    new_files_are_closed_to_other_users_but_not_to_the_group,
+    a_file_that_gets_a_password_is_closed_to_other_users,
     replaced_files_keep_their_modes,
     the_files_of_a_cluster_node_keep_their_modes,
     new_cold_files_get_the_mode_of_the_others,
@@ -114,6 +117,92 @@ fn run_all(server: &Server, commands: &[&str]) -> Result<()> {
         let reply = client.say(command)?;
         ensure!(!reply.is_error(), "{command}: {reply}");
         await_no_child(&mut client)?;
+    }
+    Ok(())
+}
+
+fn with_usual_umask(launch: Launch) -> Launch {
+    launch.through(["sh", "-c", r#"umask 022 && exec "$@""#, "sh"])
+}
+
+/// Checks all files in `folder` and below it, and returns their number.
+fn ensure_closed_to_others(folder: &Path) -> Result<usize> {
+    let mut count = 0;
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        // A temporary file may be gone by now.
+        let Ok(about) = fs::metadata(&path) else {
+            continue;
+        };
+        let name = path.to_string_lossy();
+        if about.is_dir() {
+            count += ensure_closed_to_others(&path)?;
+        } else if !name.ends_with(".log") && !name.ends_with("server.conf") {
+            let mode = about.mode();
+            ensure!(mode & 0o007 == 0, "{name} has {mode:o}");
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+fn new_files_are_closed_to_other_users_but_not_to_the_group(setup: &Setup) -> Result<()> {
+    let with_aof = "appendonly yes\nhistory-retention 1h 1gb\n";
+    let server = with_usual_umask(setup.launch().config(with_aof)).start()?;
+    run_all(
+        &server,
+        &["SET a b", "SAVE", "BGREWRITEAOF", "HOTBACKUP one"],
+    )?;
+    ensure!(ensure_closed_to_others(server.dir())? > 5);
+    ensure_mode(&server.dir().join("dump.rdb"), 0o640)?;
+    ensure_mode(&aof_folder(server.dir()), 0o750)?;
+    ensure_mode(&await_entry(&aof_folder(server.dir()), "manifest")?, 0o640)?;
+
+    let launch = with_checkpoints(setup).option("tiered-min-value-size", "0");
+    let server = with_usual_umask(launch.option("tiered-spill-all", "yes")).start()?;
+    run_all(&server, &[&format!("SET a {}", "v".repeat(1000))])?;
+    checkpoint(&server)?;
+    ensure!(ensure_closed_to_others(&server.dir().join("tiered"))? > 0);
+    Ok(())
+}
+
+fn a_file_that_gets_a_password_is_closed_to_other_users(setup: &Setup) -> Result<()> {
+    let server = |text| setup.launch().config(text);
+    let monitor = "bind 127.0.0.1\nsentinel monitor db 127.0.0.1 1 1\n";
+    let sentinel = Launch::bare(&setup.program)
+        .config(monitor)
+        .flag("sentinel");
+    let rewrite = "CONFIG REWRITE";
+    for (launch, change, save, expected) in [
+        (server("hz 10\n"), "ACL SETUSER app on", rewrite, 0o664),
+        (server("hz 10\n"), "CONFIG SET masterauth a", rewrite, 0o660),
+        (server("hz 10\n"), "ACL SETUSER app >a", rewrite, 0o660),
+        (
+            server("aclfile users.acl\n"),
+            "ACL SETUSER app >a",
+            "ACL SAVE",
+            0o660,
+        ),
+        (
+            sentinel,
+            "SENTINEL SET db auth-pass a",
+            "SENTINEL FLUSHCONFIG",
+            0o660,
+        ),
+    ] {
+        let mut node = Node::new(&launch)?;
+        fs::write(node.dir().join("users.acl"), "")?;
+        node.restart()?;
+        let name = if save == "ACL SAVE" {
+            "users.acl"
+        } else {
+            "server.conf"
+        };
+        set_mode(&node.dir().join(name), 0o664)?;
+
+        node.run(change)?;
+        node.run(save)?;
+        ensure_mode(&node.dir().join(name), expected).context(change)?;
     }
     Ok(())
 }
