@@ -6,7 +6,7 @@ use super::{PlainText, Progress};
 use dovetail_base::{Endpoint, ListenerPurpose};
 use dovetail_config::Tls;
 use dovetail_seam::host::TlsCertificates;
-use dovetail_seam::poller::{CertificateUsers, SystemError};
+use dovetail_seam::poller::{CertificateUsers, PeerName, SystemError};
 use std::convert::Infallible;
 use std::io::IoSlice;
 use std::net::TcpStream;
@@ -49,7 +49,7 @@ impl Credentials {
         match self.0 {}
     }
 
-    pub(crate) const fn connect(&self, _: &Endpoint, _: &str) -> Result<Codec, SystemError> {
+    pub(crate) const fn connect(&self, _: &Endpoint, _: &PeerName) -> Result<Codec, SystemError> {
         match self.0 {}
     }
 

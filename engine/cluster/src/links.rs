@@ -9,7 +9,7 @@ use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
-use dovetail_seam::poller::{Close, SocketInfo, SystemError};
+use dovetail_seam::poller::{Close, PeerName, SocketInfo, SystemError};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
@@ -87,7 +87,9 @@ impl Links {
     pub(crate) fn connect(&mut self, node: NodeKey, to: SocketAddr) -> LinkId {
         let target = Target {
             peer: Endpoint::Ip(to),
-            tls_host: self.uses_tls.then(|| to.ip().to_string()),
+            tls_host: self
+                .uses_tls
+                .then(|| PeerName::Supplied(to.ip().to_string())),
         };
         let link = Outbound {
             node,

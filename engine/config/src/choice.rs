@@ -263,6 +263,15 @@ choices! {
         /// The server verifies a certificate if the client presents one.
         Optional = "optional",
     }
+    /// The value of `tls-check-hostnames`: which names of other servers must be in their certificates.
+    TlsCheckHostnames {
+        /// The host names that an operator has given, if the certificate lists any.
+        Auto = "auto",
+        /// All host names and addresses.
+        Yes = "yes",
+        /// None, as in Redis.
+        No = "no",
+    }
     /// The value of `tls-auth-clients-user`: the field of a client's certificate that names its ACL user.
     TlsClientUser {
         /// The common name.

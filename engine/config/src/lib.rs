@@ -25,6 +25,7 @@ mod eviction;
 mod facility;
 mod get_set;
 mod history;
+mod host_names;
 pub mod invisible;
 mod lists;
 mod load;
@@ -49,7 +50,7 @@ pub use choice::{
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
     OnSearchTimeout, OomScoreAdj, Permission, PropagationError, PubsubDefault, RdbFormat,
     RdbVersionCheck, SanitizePayload, Scorer, SnapshotMethod, Supervision, SyslogFacility,
-    TlsAuthClients, TlsClientUser,
+    TlsAuthClients, TlsCheckHostnames, TlsClientUser,
 };
 pub use directive::{Apply, Directive, Effect, Mutability, Visibility};
 pub use directives::cdc::Cdc;
@@ -145,6 +146,8 @@ pub struct Config {
     pub startup: Startup,
     /// Directives for tests and debugging.
     pub test_aids: TestAids,
+    /// The host of the primary, if Sentinel or another server has supplied it, and not the operator.
+    pub supplied_primary: Option<Text>,
     /// Where `requirepass` and the default user were set at the start.
     pub password_places: PasswordPlaces,
     /// The subnets of the server's container; `None` unless it runs in the image, which has its own defaults.

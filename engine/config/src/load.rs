@@ -2,6 +2,7 @@
 
 use super::directive::{Directive, Visibility};
 use super::error::ConfigError;
+use super::host_names::supplied_primary_in;
 use super::modules::directive_of_argument;
 use super::setting::{Kind, Source};
 use super::suggest::suggestion_for;
@@ -416,12 +417,15 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     fn apply_text(&mut self, text: &[u8], included_file: Option<&[u8]>) {
-        for (number, line) in text::lines(text).filter(|(_, line)| !text::is_blank_or_comment(line))
-        {
+        for (number, line) in text::lines(text) {
             if self.errors.len() >= self.errors_max {
                 return;
             }
-            if self.source.take_line(number, line, included_file) {
+            if let Some(host) = supplied_primary_in(line) {
+                self.config.supplied_primary = Some(host);
+            }
+            if text::is_blank_or_comment(line) || self.source.take_line(number, line, included_file)
+            {
                 continue;
             }
             if let Err(error) = self.apply_line(number, line) {

@@ -5,6 +5,7 @@
 //! - It writes no value that comes from the environment, where the operator has put it to keep it out of the file.
 
 use super::directive::{Directive, Visibility};
+use super::host_names::supplied_primary_in;
 use super::setting::{Line, Need};
 use super::{Addresses, Config, MemberList, ReplicaOf, Secret, all, find, text};
 use std::collections::BTreeSet;
@@ -151,6 +152,7 @@ impl Config {
         let includes = text::lines(old).filter(|(_, line)| is_include(line));
         let last_include = includes.last().map(|(number, _)| number);
         let old: Vec<OldLine> = text::lines(old)
+            .filter(|(_, line)| supplied_primary_in(line).is_none())
             .map(|(number, line)| match classify(line, users.is_some()) {
                 OldLine::Replaceable(LineOwner::Directive(name))
                     if self.is_from_environment(name) =>
@@ -168,7 +170,7 @@ impl Config {
         for line in new.iter_mut().flat_map(|new| &mut new.lines) {
             adjust(&mut line.needed);
         }
-        assemble(old, new)
+        [assemble(old, new), self.supplied_primary_comment()].concat()
     }
 
     /// Decides whether to keep, blank or replace an old line of a directive that an included file may set too.

@@ -283,7 +283,7 @@ fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut
             } => {
                 let started = poller.connect(Target {
                     peer: &peer,
-                    tls_host: tls_host.as_deref(),
+                    tls_host: tls_host.as_ref(),
                 });
                 machine.on_connect_started(ticket, started);
             }

@@ -6,7 +6,8 @@
 use super::busy_poll::{BusyPoll, BusyPollCounts};
 use super::counters::Counters;
 use super::poller::{
-    CallCounts, Close, Endpoint, Event, Reading, Share, SocketOptions, SystemError, ThreadLoad,
+    CallCounts, Close, Endpoint, Event, PeerName, Reading, Share, SocketOptions, SystemError,
+    ThreadLoad,
 };
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::ReplyBuf;
@@ -34,7 +35,7 @@ pub enum Action {
         /// The address to connect to.
         peer: Endpoint,
         /// The name of the server for an encrypted connection; `None` connects without TLS.
-        tls_host: Option<String>,
+        tls_host: Option<PeerName>,
     },
     /// See [`super::poller::Poller::pause`].
     Pause(ConnId, Reading),

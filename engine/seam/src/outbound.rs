@@ -7,7 +7,7 @@
 //! it find nothing.
 
 use crate::machine::{Action, ConnectTicket};
-use crate::poller::{Close, Endpoint, Reading, SystemError};
+use crate::poller::{Close, Endpoint, PeerName, Reading, SystemError};
 use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,7 +18,7 @@ pub struct Target {
     /// The address of the server.
     pub peer: Endpoint,
     /// The name of the server, if the connection is encrypted; `None` connects without TLS.
-    pub tls_host: Option<String>,
+    pub tls_host: Option<PeerName>,
 }
 
 /// The progress of opening an outgoing connection.

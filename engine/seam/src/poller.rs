@@ -11,7 +11,7 @@ mod wake;
 pub use dovetail_base::Endpoint;
 pub use error::SystemError;
 pub use event::{CertificateUsers, Event, SocketInfo};
-pub use options::{Close, PAUSE_OVERSHOOT_BYTES_MAX, Reading, SocketOptions, Target};
+pub use options::{Close, PAUSE_OVERSHOOT_BYTES_MAX, PeerName, Reading, SocketOptions, Target};
 pub use shares::{AFTER_VALUE_BYTES, CATCH_UP_BYTES, ITERATION_BYTES, Share};
 pub use stats::{CallCounts, PollerStats, ThreadLoad};
 pub use switch::{Layers, OpenOptions, RingFeatures, Switchable};

@@ -7,7 +7,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_resp::{BadReply, Protocol, Reply, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
-use dovetail_seam::poller::{Close, Endpoint};
+use dovetail_seam::poller::{Close, Endpoint, PeerName};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
@@ -102,7 +102,7 @@ impl NodeConnections {
         &mut self,
         node_id: NodeId,
         kind: ConnectionKind,
-        host: &str,
+        host: &PeerName,
         peer: Endpoint,
         own_ip: Option<IpAddr>,
         now: Micros,
@@ -117,7 +117,7 @@ impl NodeConnections {
             reader: ValueReader::new(REPLY_BYTES_MAX),
             pending: VecDeque::new(),
         };
-        let tls_host = self.uses_tls.then(|| host.to_owned());
+        let tls_host = self.uses_tls.then(|| host.clone());
         let target = Target { peer, tls_host };
         self.outbound.open(connection, target, &mut self.actions)
     }

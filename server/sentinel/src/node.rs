@@ -13,6 +13,7 @@ use dovetail_resp::Value;
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::PeerName;
 use std::rc::Rc;
 
 /// A pub/sub connection counts as broken after this many periods without a hello.
@@ -78,6 +79,8 @@ pub(crate) struct Node {
     pub(crate) is_login_refused: bool,
     /// Whether the server has ever reported the role of a primary.
     pub(crate) was_primary: bool,
+    /// Whether the operator has given the address, and not a failover or another server.
+    pub(crate) has_given_name: bool,
     /// Why the server's silence holds up a failover only for a while; `None` if it may return with data that matter.
     pub(crate) dispensable: Option<Dispensable>,
 }
@@ -124,6 +127,7 @@ impl Node {
             is_script_kill_sent: false,
             is_login_refused: false,
             was_primary: false,
+            has_given_name: false,
             dispensable: None,
         }
     }
@@ -253,12 +257,16 @@ impl Node {
         };
 
         let own_ip = state.host.own_address(&endpoint);
+        let host = if self.has_given_name {
+            PeerName::Given(self.address.host.clone())
+        } else {
+            PeerName::Supplied(self.address.host.clone())
+        };
         let mut open = |kind| {
-            let host = self.address.host.as_str();
             Some(
                 state
                     .connections
-                    .open(self.id, kind, host, endpoint.clone(), own_ip, now),
+                    .open(self.id, kind, &host, endpoint.clone(), own_ip, now),
             )
         };
         if lacks_commands {

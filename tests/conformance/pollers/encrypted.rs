@@ -9,7 +9,7 @@ use dovetail_backends::sys::socket;
 use dovetail_backends::tls::{Credentials, Peer as TlsEnd, TlsHost};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_config::{Text, Tls as Settings};
-use dovetail_seam::poller::{Endpoint, OpenOptions, Poller as _, SystemError, Target};
+use dovetail_seam::poller::{Endpoint, OpenOptions, PeerName, Poller as _, SystemError, Target};
 use dovetail_tests::certificates::Certificates;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -133,7 +133,7 @@ impl<S: Environment<P: SocketPoller>> Environment for Encrypted<S> {
     fn connect_from(poller: &mut S::P, to: &Endpoint) -> Result<ConnId, SystemError> {
         poller.connect(Target {
             peer: to,
-            tls_host: Some("localhost"),
+            tls_host: Some(&PeerName::Given("localhost".to_owned())),
         })
     }
 

@@ -91,6 +91,20 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
         ensure!(rendered.contains(wanted), "no `{wanted}` in:\n{rendered}");
     }
 
+    for (values, skips_names) in [
+        ("members=3,tlsSecret=tls", true),
+        ("replicas=1,tlsSecret=tls", true),
+        (
+            "members=3,tlsSecret=tls,config.tls-check-hostnames=yes",
+            false,
+        ),
+        ("tlsSecret=tls", false),
+    ] {
+        let rendered = render(values)?;
+        let has_option = rendered.contains("- --tls-check-hostnames");
+        ensure!(has_option == skips_names, "with {values}:\n{rendered}");
+    }
+
     for (values, line) in DIRECTIVES {
         let rendered = render(values)?;
         let has_line = rendered.lines().any(|found| found.trim() == *line);

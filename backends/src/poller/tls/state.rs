@@ -8,7 +8,7 @@ use crate::sys::clock;
 use crate::tls::errors::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW};
 use crate::tls::{Codec, Credentials, Peer, PlainText, TlsHost, reason};
 use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
-use dovetail_seam::poller::{Event, Reading, SocketInfo, SystemError};
+use dovetail_seam::poller::{Event, PeerName, Reading, SocketInfo, SystemError};
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -188,7 +188,7 @@ impl TlsState {
     pub(super) fn client_codec(
         &mut self,
         peer: &Endpoint,
-        host: &str,
+        host: &PeerName,
     ) -> Result<Codec, SystemError> {
         self.credentials().ok_or(NO_AUTHORITY)?.connect(peer, host)
     }

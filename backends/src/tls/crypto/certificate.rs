@@ -1,5 +1,5 @@
 //! Parses the fields of a certificate that the server needs: its serial number, its dates, its public key, and the
-//! users that it names.
+//! users and hosts that it names.
 //!
 //! rustls verifies certificates, but does not expose these fields. Source: RFC 5280, section 4.1.
 //!
@@ -17,11 +17,17 @@ pub(super) fn user_names(der: &[u8], field: TlsClientUser) -> Vec<Box<[u8]>> {
     let names = Fields::parse(der).and_then(|fields| match field {
         TlsClientUser::Off => Ok(Vec::new()),
         TlsClientUser::CommonName => fields.common_name().map(Vec::from_iter),
-        TlsClientUser::Uri => fields.uris(),
+        TlsClientUser::Uri => fields.alternative_names(URI),
     });
     let names = names.unwrap_or_default().into_iter();
     let names = names.filter(|name| !name.is_empty());
     names.map(Box::from).collect()
+}
+
+/// Whether a certificate has host names among its alternative names. A damaged one counts as having some.
+pub(super) fn lists_host_names(der: &[u8]) -> bool {
+    let names = Fields::parse(der).and_then(|fields| fields.alternative_names(HOST_NAME));
+    !names.is_ok_and(|names| names.is_empty())
 }
 
 /// The fields of a certificate that this server reads.
@@ -96,9 +102,9 @@ impl<'a> Fields<'a> {
         Ok(None)
     }
 
-    /// The URIs among the alternative names of the subject.
-    fn uris(&self) -> Result<Vec<&'a [u8]>> {
-        let mut uris = Vec::new();
+    /// The alternative names of the subject that have this `tag`.
+    fn alternative_names(&self, tag: Tag) -> Result<Vec<&'a [u8]>> {
+        let mut found = Vec::new();
         for field in elements(self.rest)? {
             if field.tag() != EXTENSIONS {
                 continue;
@@ -108,12 +114,12 @@ impl<'a> Fields<'a> {
                     && kind.value() == ALTERNATIVE_NAMES
                 {
                     let names = elements(AnyRef::from_der(content.value())?.value())?;
-                    let of_uris = names.iter().filter(|name| name.tag() == URI);
-                    uris.extend(of_uris.map(|name| name.value()));
+                    let wanted = names.iter().filter(|name| name.tag() == tag);
+                    found.extend(wanted.map(|name| name.value()));
                 }
             }
         }
-        Ok(uris)
+        Ok(found)
     }
 }
 
@@ -125,6 +131,11 @@ const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
 const EXTENSIONS: Tag = Tag::ContextSpecific {
     constructed: true,
     number: TagNumber(3),
+};
+/// An alternative name that is a host name.
+const HOST_NAME: Tag = Tag::ContextSpecific {
+    constructed: false,
+    number: TagNumber(2),
 };
 /// An alternative name that is a URI.
 const URI: Tag = Tag::ContextSpecific {

@@ -14,9 +14,9 @@ use super::reason::reason;
 use super::verify::{ClientVerifier, ServerVerifier, Trust};
 use crate::tls::errors::NO_AUTHORITY;
 use dovetail_base::{Endpoint, ListenerPurpose};
-use dovetail_config::{Text, Tls, TlsAuthClients, TlsClientUser};
+use dovetail_config::{Text, Tls, TlsAuthClients, TlsCheckHostnames, TlsClientUser};
 use dovetail_seam::host::{Certificate, TlsCertificates};
-use dovetail_seam::poller::{CertificateUsers, SystemError};
+use dovetail_seam::poller::{CertificateUsers, PeerName, SystemError};
 use rustls::crypto::{CryptoProvider, GetRandomFailed, ring};
 use rustls::pki_types::{PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -38,12 +38,35 @@ pub struct Credentials {
     /// The TLS configuration for incoming connections of other cluster nodes, which must present a certificate.
     for_nodes: Option<ServerRules>,
     /// The TLS configuration for outgoing connections; `None` if no certificate authority is trusted.
-    client: Option<Arc<ClientConfig>>,
+    client: Option<ClientRules>,
     /// The field of a client's certificate that names its user.
     client_user: TlsClientUser,
     certificates: TlsCertificates,
     own_refusal: Option<String>,
     files: Files,
+}
+
+/// The TLS configurations for the two kinds of [`PeerName`]. Each has its own sessions, because a resumed one is not checked.
+#[derive(Debug)]
+struct ClientRules {
+    given: Arc<ClientConfig>,
+    supplied: Arc<ClientConfig>,
+}
+
+impl ClientRules {
+    fn new(
+        check: TlsCheckHostnames,
+        config: impl Fn(TlsCheckHostnames) -> Result<Arc<ClientConfig>, String>,
+    ) -> Result<Self, String> {
+        let of_supplied = match check {
+            TlsCheckHostnames::Auto => TlsCheckHostnames::No,
+            _ => check,
+        };
+        Ok(Self {
+            given: config(check)?,
+            supplied: config(of_supplied)?,
+        })
+    }
 }
 
 /// A certificate with its chain and its key.
@@ -122,7 +145,9 @@ impl Credentials {
             _ => None,
         };
         let client = match trust {
-            Ok(trust) => Some(client_config(tls, identity, trust, &provider, &versions)?),
+            Ok(trust) => Some(ClientRules::new(tls.tls_check_hostnames, |check| {
+                client_config(check, identity.clone(), trust.clone(), &provider, &versions)
+            })?),
             Err(_) => None,
         };
 
@@ -147,14 +172,14 @@ impl Credentials {
     }
 
     /// Creates the codec for an outgoing connection to `host`.
-    pub(crate) fn connect(&self, peer: &Endpoint, host: &str) -> Result<Codec, SystemError> {
-        let config = self.client().ok_or(NO_AUTHORITY)?;
+    pub(crate) fn connect(&self, peer: &Endpoint, host: &PeerName) -> Result<Codec, SystemError> {
+        let config = self.client(host).ok_or(NO_AUTHORITY)?;
         let address = match peer {
             Endpoint::Ip(address) => ServerName::from(address.ip()),
             Endpoint::Unix(_) => ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         };
         // Fall back to the IP address: a host name that is not valid in DNS cannot be in a certificate.
-        let name = ServerName::try_from(host.to_owned()).unwrap_or(address);
+        let name = ServerName::try_from(host.as_str().to_owned()).unwrap_or(address);
         Codec::client(config, name).map_err(|error| reason(&error))
     }
 
@@ -163,9 +188,13 @@ impl Credentials {
         self.server.clone()
     }
 
-    /// The rules for connections to other servers.
-    pub(super) fn client(&self) -> Option<Arc<ClientConfig>> {
-        self.client.clone()
+    /// The rules for connections to the server `host`.
+    pub(super) fn client(&self, host: &PeerName) -> Option<Arc<ClientConfig>> {
+        let rules = self.client.as_ref()?;
+        Some(Arc::clone(match host {
+            PeerName::Given(_) => &rules.given,
+            PeerName::Supplied(_) => &rules.supplied,
+        }))
     }
 
     /// The user names in a client's certificate. `None` without a certificate, or if `tls-auth-clients-user` is off.
@@ -225,11 +254,13 @@ pub(super) fn client_of_itself(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
         algorithms: provider.signature_verification_algorithms,
     };
     let versions = ciphers::versions(&tls.tls_protocols.to_text())?;
-    let tls = Tls {
-        tls_check_hostnames: false,
-        ..tls.clone()
-    };
-    client_config(&tls, Some(own), trust, &provider, &versions)
+    client_config(
+        TlsCheckHostnames::No,
+        Some(own),
+        trust,
+        &provider,
+        &versions,
+    )
 }
 
 /// The certificate of this server.
@@ -404,16 +435,13 @@ const NO_CIPHER_LEFT: &str = "tls-ciphers or tls-ciphersuites leaves no cipher f
 
 /// The rustls configuration for connections to other servers. `identity` is the certificate to show.
 fn client_config(
-    tls: &Tls,
+    host_check: TlsCheckHostnames,
     identity: Option<Identity>,
     trust: Trust,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<Arc<ClientConfig>, String> {
-    let verifier = ServerVerifier {
-        trust,
-        checks_host: tls.tls_check_hostnames,
-    };
+    let verifier = ServerVerifier { trust, host_check };
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(versions)
         .map_err(|_| NO_CIPHER_LEFT)?

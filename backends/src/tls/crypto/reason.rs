@@ -38,7 +38,8 @@ fn certificate_reason(why: &CertificateError) -> &'static str {
             "the certificate of the peer was not issued by an authority in tls-ca-cert-file or tls-ca-cert-dir"
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "the certificate of the peer is for another host name, which tls-check-hostnames forbids"
+            "the certificate of the peer is for another host name: use a name that it lists, or issue it for this one. \
+             To accept any certificate of the authority, set tls-check-hostnames no"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "the certificate of the peer is for another purpose: its extended key usage must allow clientAuth for a \

@@ -5,6 +5,7 @@ use super::certificate::user_names;
 use super::codec::Codec;
 use crate::tls::Progress;
 use dovetail_config::{Secret, Text, Tls, TlsAuthClients, TlsClientUser};
+use dovetail_seam::poller::PeerName;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject as _;
@@ -20,6 +21,10 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tls/crypto/tests/
 
 /// When the certificate in `rsa.crt` expires.
 const EXPIRES: u64 = 4_951_426_150;
+
+fn localhost() -> PeerName {
+    PeerName::Given("localhost".to_owned())
+}
 
 fn file(name: &str) -> Text {
     Text::from(format!("{FOLDER}{name}").as_str())
@@ -184,7 +189,7 @@ fn pair(change: impl FnOnce(&mut Tls)) -> (Codec, Codec) {
     let credentials = Credentials::load(&tls).unwrap();
     let host = ServerName::try_from("localhost").unwrap();
     let server = Codec::server(credentials.server().unwrap()).unwrap();
-    let client = Codec::client(credentials.client().unwrap(), host).unwrap();
+    let client = Codec::client(credentials.client(&localhost()).unwrap(), host).unwrap();
     (client, server)
 }
 
@@ -213,7 +218,7 @@ fn each_connection_brings_one_ticket_for_the_next() {
         HandshakeKind::Resumed,
     ] {
         let host = ServerName::try_from("localhost").unwrap();
-        let mut client = ClientConnection::new(rules.client().unwrap(), host).unwrap();
+        let mut client = ClientConnection::new(rules.client(&localhost()).unwrap(), host).unwrap();
         let mut server = Codec::server(rules.server().unwrap()).unwrap();
         while client.wants_write() {
             let mut sent = Vec::new();

@@ -3,7 +3,8 @@
 //! Besides certificates that a trusted authority has issued, this accepts one that is itself in `tls-ca-cert-file`.
 //! OpenSSL does the same, and small installations use one self-signed certificate for everything.
 
-use super::certificate::Fields;
+use super::certificate::{Fields, lists_host_names};
+use dovetail_config::TlsCheckHostnames;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -54,8 +55,8 @@ impl Trust {
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) trust: Trust,
-    /// Set if the server's certificate must contain its host name or address (`tls-check-hostnames`).
-    pub(super) checks_host: bool,
+    /// Whether the server's certificate must contain its host name or address.
+    pub(super) host_check: TlsCheckHostnames,
 }
 
 /// Verifies servers as Dovetail does, for a tool that trusts these `certificates`. `None` if none of them is usable.
@@ -66,7 +67,12 @@ pub fn server_verifier(
     checks_host: bool,
 ) -> Option<Arc<dyn ServerCertVerifier>> {
     let trust = Trust::of(certificates, algorithms)?;
-    Some(Arc::new(ServerVerifier { trust, checks_host }))
+    let host_check = if checks_host {
+        TlsCheckHostnames::Yes
+    } else {
+        TlsCheckHostnames::No
+    };
+    Some(Arc::new(ServerVerifier { trust, host_check }))
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -91,7 +97,14 @@ impl ServerCertVerifier for ServerVerifier {
         if !self.trust.contains(certificate, now) {
             verified?;
         }
-        if self.checks_host {
+        let checks_host = match self.host_check {
+            TlsCheckHostnames::Auto => {
+                matches!(host, ServerName::DnsName(_)) && lists_host_names(certificate)
+            }
+            TlsCheckHostnames::Yes => true,
+            TlsCheckHostnames::No => false,
+        };
+        if checks_host {
             verify_server_name(&parsed, host)?;
         }
         Ok(ServerCertVerified::assertion())

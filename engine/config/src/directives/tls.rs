@@ -1,7 +1,7 @@
 //! Directives for encrypted connections (TLS).
 
 use super::{COUNT, PORT};
-use crate::choice::{TlsAuthClients, TlsClientUser, choice};
+use crate::choice::{TlsAuthClients, TlsCheckHostnames, TlsClientUser, choice};
 use crate::directive::group;
 use crate::setting::{Kind, Secret, Text};
 
@@ -76,12 +76,12 @@ group! {
         tls_cluster: bool = false,
         "tls-cluster", Kind::Bool, Mutable(Certificates, ClusterBus), Live;
 
-        /// Whether to verify that another server's certificate matches the host name or address used to reach
-        /// it. If disabled, any certificate signed by a trusted CA is accepted, as in Redis. Enable it if
-        /// that CA also issues certificates to other parties. Sentinel connects by IP address, so the
-        /// certificates must then include those addresses.
-        tls_check_hostnames: bool = false,
-        "tls-check-hostnames", Kind::Bool, Mutable(Certificates), Live;
+        /// Whether another server's certificate must be for the name used to reach it. `auto` checks a host name
+        /// that you have given, as in `replicaof`, if the certificate lists any host names. `yes` also checks
+        /// IP addresses, and the names that Sentinel or the cluster bus supply. `no` accepts any certificate
+        /// of a trusted CA, as Redis does.
+        tls_check_hostnames: TlsCheckHostnames = TlsCheckHostnames::Auto,
+        "tls-check-hostnames", choice::<TlsCheckHostnames>(), Mutable(Certificates), Live;
 
         /// Space-separated list of allowed TLS versions. `TLSv1.2` and `TLSv1.3` are supported, and both are
         /// allowed by default.

@@ -48,7 +48,7 @@ use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::outbound::Target;
-use dovetail_seam::poller::Close;
+use dovetail_seam::poller::{Close, PeerName};
 use request::{OnConflict, SourceKeys};
 use std::collections::VecDeque;
 
@@ -161,7 +161,13 @@ impl Migrating {
         match server.host.resolve(&destination.host, destination.port) {
             Lookup::Pending => {}
             Lookup::Known(peer) => {
-                let tls_host = destination.uses_tls.then(|| destination.host.clone());
+                // In a cluster, tools take the name of the target from the bus.
+                let name = if server.cluster.is_some() {
+                    PeerName::Supplied
+                } else {
+                    PeerName::Given
+                };
+                let tls_host = destination.uses_tls.then(|| name(destination.host.clone()));
                 let target = Target { peer, tls_host };
                 self.ticket = Some(open_connection(server, Purpose::Migration, target));
                 self.deadline = None;

@@ -18,7 +18,7 @@ use dovetail_cluster::{NodeId, NodeView};
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::Target;
-use dovetail_seam::poller::{Close, Endpoint, Event, Reading};
+use dovetail_seam::poller::{Close, Endpoint, Event, PeerName, Reading};
 use proof::{Parties, Proof, after_proof};
 use std::net::SocketAddr;
 
@@ -219,8 +219,18 @@ pub(crate) fn target_of(node: &NodeView, config: &Config) -> Option<Target> {
     let ip = node.address.ip?;
     Some(Target {
         peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),
-        tls_host: uses_tls.then(|| ip.to_string()),
+        tls_host: uses_tls.then(|| PeerName::Supplied(ip.to_string())),
     })
+}
+
+/// The name for a connection to the primary or the member at `host`. `None` without `tls-replication`.
+pub(crate) fn replication_tls_name(config: &Config, host: &str) -> Option<PeerName> {
+    let name = if config.is_given_host(host) {
+        PeerName::Given
+    } else {
+        PeerName::Supplied
+    };
+    config.tls.tls_replication.then(|| name(host.to_owned()))
 }
 
 /// Writes AUTH with the arguments `login`, unless there are none. Returns whether it has written the command.

@@ -152,11 +152,13 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let line = format!("REPLICAOF {name}:{port} enabled (user request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
     // The policy says how much of its own data this server may lose by following the new primary.
-    let data_loss_policy = if ctx.session().is_sentinel() {
+    let is_from_sentinel = ctx.session().is_sentinel();
+    let data_loss_policy = if is_from_sentinel {
         DataLossPolicy::LastWrites
     } else {
         DataLossPolicy::Everything
     };
+    ctx.config.supplied_primary = is_from_sentinel.then(|| Text::from(host));
     let address = (Text::from(host), port);
     let target = Target::Replica(address, data_loss_policy, Relation::Unknown);
     roles::change_in_command(ctx, target);

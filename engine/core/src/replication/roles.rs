@@ -135,6 +135,11 @@ pub(crate) fn change_in_command(ctx: &mut ServerCtx<'_>, target: Target) {
     flush_propagation(ctx);
     ctx.server.replication.look_for_own_changes(ctx.keyspace);
 
+    // The other server has announced this name itself.
+    if let Target::HandOver((host, _)) | Target::CatchUp((host, _), _) = &target {
+        ctx.config.supplied_primary = Some(host.clone());
+    }
+
     let now = ctx.now.monotonic;
     match target {
         Target::Primary | Target::PrimaryAfterFailedCatchUp => become_primary(ctx, &target),

@@ -8,13 +8,31 @@ use std::net::IpAddr;
 /// quarter of the smallest `client-query-buffer-limit` for the input that it already holds.
 pub const PAUSE_OVERSHOOT_BYTES_MAX: usize = 768 * 1024;
 
+/// The host name or address by which this server knows another one, and who has chosen it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerName {
+    /// An operator has given it, so the certificate must be for this name, if it is for any.
+    Given(String),
+    /// Sentinel, the cluster bus or another server has supplied it. Few certificates list such names.
+    Supplied(String),
+}
+
+impl PeerName {
+    /// The name or address.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        let (Self::Given(name) | Self::Supplied(name)) = self;
+        name
+    }
+}
+
 /// The other end of an outgoing connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     /// The address to connect to.
     pub peer: &'a Endpoint,
     /// The name that the server's certificate may have to contain. `None` connects without TLS.
-    pub tls_host: Option<&'a str>,
+    pub tls_host: Option<&'a PeerName>,
 }
 
 impl<'a> Target<'a> {

@@ -298,6 +298,7 @@ impl Group {
         state: &mut SentinelState,
     ) {
         let periods = self.periods(server, is_urgent, state);
+        self.primary.has_given_name = self.config_epoch == 0;
         for event in self.node_mut(server).keep_contact(periods, state) {
             self.emit(event, server, state);
         }

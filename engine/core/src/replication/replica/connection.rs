@@ -13,8 +13,8 @@ use crate::NEVER;
 use crate::client::no_socket;
 use crate::memory::reason_to_stop_replica;
 use crate::outbound::{
-    ConnectionEvent, Purpose, cause_text, connect_to_node, connect_to_server, send_bytes,
-    server_login, set_reading,
+    ConnectionEvent, Purpose, cause_text, connect_to_node, connect_to_server, replication_tls_name,
+    send_bytes, server_login, set_reading,
 };
 use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
@@ -391,7 +391,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         Lookup::Pending => {
             primary.conn = PrimaryConn::Down(server.now.monotonic.plus(LOOKUP_PERIOD))
         }
-        Lookup::Known(peer) => begin_connecting(server, name, port, peer),
+        Lookup::Known(peer) => begin_connecting(server, &name, port, peer),
         Lookup::Unknown(refusal) => {
             let line = format!("Unable to connect to MASTER: {refusal}");
             on_primary_lost(server, &PrimaryLost::new(line));
@@ -400,7 +400,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
 }
 
 /// Opens a connection to the primary `name:port`, which has resolved to `peer`.
-fn begin_connecting(server: &mut ServerState, name: String, port: u16, peer: Endpoint) {
+fn begin_connecting(server: &mut ServerState, name: &str, port: u16, peer: Endpoint) {
     let line = format!("Connecting to MASTER {name}:{port}");
     server.host.log(log_event::PRIMARY_CONNECTING, &line);
 
@@ -413,7 +413,7 @@ fn begin_connecting(server: &mut ServerState, name: String, port: u16, peer: End
 
     let target = Target {
         peer: peer.clone(),
-        tls_host: server.config.tls.tls_replication.then_some(name),
+        tls_host: replication_tls_name(&server.config, name),
     };
     let ticket = open_to_primary(server, target);
     if let Some(primary) = server.replication.primary_mut() {

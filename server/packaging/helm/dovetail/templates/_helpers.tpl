@@ -109,6 +109,12 @@ spec:
           {{- include "dovetail.container" $root | nindent 10 }}
           args:
             - /etc/dovetail/dovetail.conf
+            {{- $checks := index ($values.config | default dict) "tls-check-hostnames" }}
+            {{- if and $values.tlsSecret .options (kindIs "invalid" $checks) }}
+            # The chart has chosen the host names below, so the certificate need not list them.
+            - --tls-check-hostnames
+            - "no"
+            {{- end }}
             {{- range .options }}
             - {{ . | quote }}
             {{- end }}

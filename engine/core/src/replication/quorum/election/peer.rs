@@ -14,8 +14,8 @@ use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::ServerCtx;
 use crate::outbound::{
-    ConnectionEvent, Purpose, close_connection, connect_to_node, connect_to_server, send_bytes,
-    server_login, write_login,
+    ConnectionEvent, Purpose, close_connection, connect_to_node, connect_to_server,
+    replication_tls_name, send_bytes, server_login, write_login,
 };
 use crate::replication::quorum::check_member_login;
 use crate::replication::quorum::lineage::Lineage;
@@ -322,7 +322,7 @@ impl Peer {
             Lookup::Unknown(why) => self.fail(server, &why.to_string()),
             Lookup::Known(peer) => {
                 self.resolved = Some(peer.clone());
-                let tls_host = server.config.tls.tls_replication.then(|| host.clone());
+                let tls_host = replication_tls_name(&server.config, host);
                 let target = Target { peer, tls_host };
                 let ticket = match self.listing.node {
                     Some(node) => connect_to_node(server, Purpose::Member, node, target),

@@ -11,6 +11,7 @@ use super::super::{Election, disk_lag, heartbeat_period, timeout};
 use super::{Link, Peer};
 use crate::client::PauseScope;
 use crate::ctx::ServerCtx;
+use crate::outbound::replication_tls_name;
 use crate::replication::state::Replication;
 use crate::scripting::kill_script_without_writes;
 use crate::server_state::ServerState;
@@ -178,10 +179,9 @@ impl Peer {
             request
         });
 
-        let uses_tls = config.tls.tls_replication;
         let target = Target {
             peer: self.resolved.clone()?,
-            tls_host: uses_tls.then(|| self.address().host.clone()),
+            tls_host: replication_tls_name(config, &self.address().host),
         };
         Some((target, NoticeTexts { busy, stalled }))
     }
