@@ -355,7 +355,7 @@ mod tests {
             ("tiering", "only at startup"),
             ("include", "another configuration file"),
             ("dynamic-hz", "Ignored: "),
-            ("mptcp", "does not support"),
+            ("rdma-port", "does not support"),
             ("sentinel", "Run as a sentinel"),
             ("test-server", "Run a server for tests"),
         ] {

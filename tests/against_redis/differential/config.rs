@@ -60,6 +60,7 @@ const DIFFERENT: &[&str] = &[
     "locale-collate",
     "rdb-del-sync-files",
     "replica-ignore-disk-write-errors",
+    // Dovetail does not read this file.
     "tls-dh-params-file",
 ];
 

@@ -175,7 +175,6 @@ fn a_bad_option_stops_the_start(setup: &Setup) -> Result<()> {
 
 /// Settings that ask for a feature that Dovetail does not have yet, and a word of the advice for each.
 const MISSING: &[(&str, &str, &str)] = &[
-    ("tls-dh-params-file", "dh.pem", "ECDHE"),
     ("loadmodule", "/lib/search.so", "cannot load modules"),
     ("rdb-del-sync-files", "yes", "repl-diskless-sync"),
     ("socket-mark-id", "7", "firewall"),

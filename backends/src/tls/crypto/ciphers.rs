@@ -1,7 +1,7 @@
 //! The directives `tls-protocols`, `tls-ciphers`, `tls-ciphersuites` and `tls-groups`, with the names that OpenSSL uses.
 //!
-//! Old versions and ciphers are refused by name, because an operator who asks for them has old clients in mind,
-//! which could not connect.
+//! Lists from hardening guides also name versions and ciphers that rustls lacks. Those are skipped, as OpenSSL skips what it
+//! lacks, so a list never allows more than it says. If nothing remains, it is refused, because no client could connect.
 
 use rustls::SupportedCipherSuite;
 use rustls::SupportedProtocolVersion;
@@ -47,13 +47,29 @@ static TLS13_SUITES: &[(&str, SupportedCipherSuite)] = &[
     ),
 ];
 
+const VERSIONS: &str = "TLSv1.2 TLSv1.3";
+
 /// OpenSSL's names for sets that contain all supported ciphers.
-const ALL: &[&str] = &["DEFAULT", "HIGH", "ALL", "ECDHE", "EECDH", "kECDHE", "AEAD"];
+const ALL: &[&str] = &[
+    "DEFAULT", "HIGH", "ALL", "ECDHE", "EECDH", "kECDHE", "kEECDH", "ECDH", "AEAD",
+];
 /// OpenSSL's names for sets that contain no supported cipher, so that excluding these sets changes nothing.
 const ABSENT: &[&str] = &[
     "MEDIUM", "LOW", "EXP", "EXPORT", "aNULL", "eNULL", "NULL", "ADH", "AECDH", "DH", "DHE", "EDH",
     "kDHE", "kEDH", "kRSA", "RSA", "PSK", "kPSK", "SRP", "DSS", "aDSS", "DES", "3DES", "RC2",
     "RC4", "IDEA", "SEED", "CAMELLIA", "ARIA", "MD5", "SHA", "SHA1", "SSLv3", "TLSv1", "CBC",
+    "SHA256", "SHA384", "SSLv2", "AESCCM", "kECDH",
+];
+/// OpenSSL's names for other sets, each with the text that the names of its ciphers contain.
+const PARTS: &[(&str, &str)] = &[
+    ("AES", "-AES"),
+    ("AESGCM", "-AES"),
+    ("AES128", "-AES128-"),
+    ("AES256", "-AES256-"),
+    ("CHACHA20", "-CHACHA20-"),
+    ("ECDSA", "-ECDSA-"),
+    ("aECDSA", "-ECDSA-"),
+    ("aRSA", "-RSA-"),
 ];
 
 /// The TLS versions that `tls-protocols` allows.
@@ -63,19 +79,17 @@ const ABSENT: &[&str] = &[
 pub(super) fn versions(words: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let mut versions = Vec::new();
     for word in words.split_whitespace() {
-        versions.push(match word.to_ascii_lowercase().as_str() {
-            "tlsv1.2" => &TLS12,
-            "tlsv1.3" => &TLS13,
-            _ => {
-                return Err(format!(
-                    "tls-protocols: {word} is not supported. Use TLSv1.2, TLSv1.3 or both; clients need a TLS library \
-                     that is not older than 2012"
-                ));
-            }
-        });
+        match word.to_ascii_lowercase().as_str() {
+            "tlsv1.2" => versions.push(&TLS12),
+            "tlsv1.3" => versions.push(&TLS13),
+            "tlsv1" | "tlsv1.1" => {}
+            _ => return Err(unsupported("tls-protocols", word, VERSIONS)),
+        }
     }
-    if versions.is_empty() {
+    if words.trim().is_empty() {
         versions.extend([&TLS13, &TLS12]);
+    } else if versions.is_empty() {
+        return Err(unsupported("tls-protocols", words, VERSIONS));
     }
     Ok(versions)
 }
@@ -87,19 +101,23 @@ pub(super) fn versions(words: &str) -> Result<Vec<&'static SupportedProtocolVers
 pub(super) fn groups(list: &str) -> Result<Vec<&'static dyn SupportedKxGroup>, String> {
     let names = list.split([':', ',', ' ']).filter(|name| !name.is_empty());
     let group = |name: &str| match name.to_ascii_lowercase().as_str() {
-        "x25519" => Ok(kx_group::X25519),
-        "p-256" | "prime256v1" | "secp256r1" => Ok(kx_group::SECP256R1),
-        "p-384" | "secp384r1" => Ok(kx_group::SECP384R1),
-        _ => Err(format!(
-            "tls-groups: '{name}' is not supported. Leave it out, or use: X25519:P-256:P-384"
-        )),
+        "x25519" => Some(kx_group::X25519),
+        "p-256" | "prime256v1" | "secp256r1" => Some(kx_group::SECP256R1),
+        "p-384" | "secp384r1" => Some(kx_group::SECP384R1),
+        _ => None,
     };
-    let chosen: Vec<_> = names.map(group).collect::<Result<_, _>>()?;
-    Ok(if chosen.is_empty() {
-        DEFAULT_KX_GROUPS.to_vec()
+    let chosen: Vec<_> = names.filter_map(group).collect();
+    if list.trim().is_empty() {
+        Ok(DEFAULT_KX_GROUPS.to_vec())
+    } else if chosen.is_empty() {
+        Err(unsupported("tls-groups", list, "X25519:P-256:P-384"))
     } else {
-        chosen
-    })
+        Ok(chosen)
+    }
+}
+
+fn unsupported(directive: &str, value: &str, supported: &str) -> String {
+    format!("{directive}: '{value}' is not supported. Leave it out, or use: {supported}")
 }
 
 /// The cipher suites that `tls-ciphers` (TLS 1.2) and `tls-ciphersuites` (TLS 1.3) allow.
@@ -126,32 +144,27 @@ fn choose(
         list => list,
     };
 
-    for item in list.split([':', ',', ' ']).filter(|item| !item.is_empty()) {
-        let (is_excluded, name) = match item.strip_prefix(['!', '-']) {
-            Some(name) => (true, name),
-            None => (false, item),
-        };
-        let has_name = |other: &&str| other.eq_ignore_ascii_case(name);
-        let target = if is_excluded {
-            &mut excluded
-        } else {
-            &mut chosen
-        };
+    let refusal = |value| {
+        let names: Vec<_> = supported.iter().map(|(name, _)| *name).collect();
+        unsupported(directive, value, &names.join(":"))
+    };
 
-        if let Some((_, suite)) = supported.iter().find(|(other, _)| has_name(other)) {
-            target.push(*suite);
-        } else if ALL.iter().any(has_name) {
-            target.extend(supported.iter().map(|(_, suite)| *suite));
-        } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(has_name) {
-            // Ignore `@` keywords, which only sort the list, and exclusions of ciphers that are not supported
-            // anyway.
-        } else {
-            let names: Vec<_> = supported.iter().map(|(other, _)| *other).collect();
-            return Err(format!(
-                "{directive}: '{name}' is not supported. Leave it out, or use: {}",
-                names.join(":")
-            ));
+    // An item that begins with `@` or `+` only sorts the list.
+    let items = list.split([':', ',', ' ']);
+    for item in items.filter(|item| !item.is_empty() && !item.starts_with(['@', '+'])) {
+        let excluded_set = item.strip_prefix(['!', '-']);
+        for (cipher, suite) in supported {
+            match (excluded_set, is_in(excluded_set.unwrap_or(item), cipher)) {
+                (None, Some(true)) => chosen.push(*suite),
+                (Some(_), Some(true)) => excluded.push(*suite),
+                // To skip this could allow a cipher that the operator has forbidden.
+                (Some(set), None) => return Err(refusal(set)),
+                _ => {}
+            }
         }
+    }
+    if chosen.is_empty() {
+        return Err(refusal(list));
     }
 
     let mut unique = Vec::new();
@@ -161,6 +174,23 @@ fn choose(
         }
     }
     Ok(unique)
+}
+
+/// Whether `cipher` is in all the `sets`, which `+` joins. A set may be a single cipher. `None` if that is unknown.
+fn is_in(sets: &str, cipher: &str) -> Option<bool> {
+    sets.split('+').try_fold(true, |is_in_all, set| {
+        let is_set = |name: &&str| name.eq_ignore_ascii_case(set);
+        let is_in_set = if set.contains(['-', '_']) {
+            is_set(&cipher)
+        } else if ALL.iter().any(is_set) {
+            true
+        } else if ABSENT.iter().any(is_set) {
+            false
+        } else {
+            cipher.contains(PARTS.iter().find(|(name, _)| is_set(name))?.1)
+        };
+        Some(is_in_all && is_in_set)
+    })
 }
 
 #[cfg(test)]
@@ -201,10 +231,26 @@ mod tests {
     }
 
     #[test]
-    fn old_versions_and_ciphers_are_refused_by_name() {
-        let error = versions("TLSv1.1 TLSv1.2").unwrap_err();
-        assert!(error.contains("TLSv1.1 is not supported"), "{error}");
-        assert!(error.contains("Use TLSv1.2"), "{error}");
+    fn what_rustls_lacks_is_skipped() {
+        assert_eq!(versions("TLSv1.1 TLSv1.2").unwrap(), [&TLS12]);
+        assert_eq!(groups("X25519MLKEM768:X25519").unwrap().len(), 1);
+        let count = |list| {
+            names(list, "TLS_AES_128_CCM_SHA256:TLS_AES_128_GCM_SHA256").map(|all| all.len() - 1)
+        };
+        assert_eq!(
+            count("ECDHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES128-GCM-SHA256"),
+            Ok(1)
+        );
+        assert_eq!(count("EECDH+AESGCM:EDH+AESGCM:!SHA1"), Ok(4));
+        assert_eq!(count("HIGH:!AES128:!DES-CBC3-SHA"), Ok(4));
+        assert!(count("HIGH:!UNKNOWN").is_err());
+    }
+
+    #[test]
+    fn a_list_with_only_old_versions_or_ciphers_is_refused() {
+        let error = versions("TLSv1.1").unwrap_err();
+        assert!(error.contains("'TLSv1.1' is not supported"), "{error}");
+        assert!(error.contains("use: TLSv1.2"), "{error}");
         let error = names("AES128-SHA", "").unwrap_err();
         assert!(error.contains("'AES128-SHA' is not supported"), "{error}");
         assert!(error.contains("ECDHE-RSA-AES128-GCM-SHA256"), "{error}");

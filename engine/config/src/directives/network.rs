@@ -12,8 +12,7 @@ const NO_RDMA: &str = "clients connect over TCP";
 const NO_RDMA_PORT: &str =
     "Dovetail does not support RDMA. Remove this setting, and connect over TCP.";
 
-const NO_MPTCP: &str =
-    "Dovetail does not support Multipath TCP. Remove this setting to use plain TCP.";
+const NO_MPTCP: &str = "connections use plain TCP";
 
 const OWN_COPY_LIMIT: &str = "the server decides which values to copy";
 
@@ -162,11 +161,11 @@ group! {
 
         /// Whether clients can use Multipath TCP.
         mptcp: bool = false,
-        "mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
+        "mptcp", Kind::Bool, StartOnly, Ignored(NO_MPTCP);
 
         /// Whether replication uses Multipath TCP.
         repl_mptcp: bool = false,
-        "repl-mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
+        "repl-mptcp", Kind::Bool, StartOnly, Ignored(NO_MPTCP);
 
         /// Addresses to listen on for RDMA connections.
         rdma_bind: Text = Text::default(),

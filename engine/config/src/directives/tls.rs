@@ -5,9 +5,6 @@ use crate::choice::{TlsAuthClients, TlsCheckHostnames, TlsClientUser, choice};
 use crate::directive::group;
 use crate::setting::{Kind, Secret, Text};
 
-const NO_DH: &str = "Dovetail uses elliptic-curve key exchange (ECDHE), which needs no parameter file. Remove this \
-    setting.";
-
 group! {
     /// Encrypted connections (TLS).
     Tls at tls {
@@ -52,7 +49,7 @@ group! {
 
         /// File containing Diffie-Hellman parameters.
         tls_dh_params_file: Text = Text::default(),
-        "tls-dh-params-file", Kind::Text, Mutable(Certificates), Missing(NO_DH);
+        "tls-dh-params-file", Kind::Text, Mutable, Ignored("key exchange uses elliptic curves (ECDHE), which need no parameter file");
 
         /// Whether clients must present a certificate. With `optional`, a certificate is not required, but is
         /// verified if presented.
@@ -84,11 +81,12 @@ group! {
         "tls-check-hostnames", choice::<TlsCheckHostnames>(), Mutable(Certificates), Live;
 
         /// Space-separated list of allowed TLS versions. `TLSv1.2` and `TLSv1.3` are supported, and both are
-        /// allowed by default.
+        /// allowed by default. Older versions in the list are skipped.
         tls_protocols: Text = Text::default(),
         "tls-protocols", Kind::Text, Mutable(Certificates), Live;
 
-        /// Allowed TLS 1.2 ciphers, using OpenSSL names. If empty, all secure ciphers are allowed.
+        /// Allowed TLS 1.2 ciphers, using OpenSSL names. If empty, all secure ciphers are allowed. Those that
+        /// Dovetail lacks are skipped, here and in the next two lists, but one must remain.
         tls_ciphers: Text = Text::default(),
         "tls-ciphers", Kind::Text, Mutable(Certificates), Live;
 

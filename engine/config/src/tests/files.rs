@@ -354,20 +354,12 @@ fn a_cluster_node_needs_a_port_that_leaves_one_for_the_bus() {
 
 #[test]
 fn a_line_that_needs_a_missing_feature_is_an_error_with_advice() {
-    for (line, shown, missing, advice) in [
-        (
-            "RDB-DEL-SYNC-FILES yes",
-            "RDB-DEL-SYNC-FILES yes",
-            "does not delete the snapshots",
-            "repl-diskless-sync",
-        ),
-        (
-            "tls-dh-params-file dh.pem",
-            "tls-dh-params-file dh.pem",
-            "elliptic-curve",
-            "Remove this setting",
-        ),
-    ] {
+    for (line, shown, missing, advice) in [(
+        "RDB-DEL-SYNC-FILES yes",
+        "RDB-DEL-SYNC-FILES yes",
+        "does not delete the snapshots",
+        "repl-diskless-sync",
+    )] {
         let error = load(&format!("hz 20\n{line}\ntimeout 5")).unwrap_err();
         let text = error.to_string();
         let start = format!("at line 2\n>>> '{shown}'\nDovetail ");

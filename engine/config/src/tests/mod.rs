@@ -313,7 +313,6 @@ fn ignored_directives_of_a_group_are_reported_by_their_own_names() {
 fn set_refuses_values_that_need_a_missing_feature() {
     let mut config = Config::default();
     for (name, on, off, reason) in [
-        ("tls-dh-params-file", "dh.pem", "", "elliptic-curve"),
         ("rdb-del-sync-files", "yes", "no", "does not delete"),
         ("rdma-port", "6380", "0", "does not support RDMA"),
         ("client-default-resp", "3", "2", "HELLO 3"),
