@@ -138,7 +138,10 @@ fn the_start_of_a_query_has_a_budget(setup: &Setup) -> Result<()> {
 }
 
 fn a_query_in_a_transaction_has_a_budget(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
+    let server = setup
+        .launch()
+        .option("command-max-steps", "2500000")
+        .start()?;
     let client = &mut server.client()?;
     must(client, "FT.CREATE i SCHEMA n NUMERIC SORTABLE")?;
     must(

@@ -481,7 +481,10 @@ fn a_user_cannot_hide_the_alias_of_a_foreign_index(setup: &Setup) -> Result<()> 
 }
 
 fn one_document_cannot_use_up_the_memory_of_a_query(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
+    let server = setup
+        .launch()
+        .option("command-max-steps", "2500000")
+        .start()?;
     let mut client = indexed(&server)?;
     client.call(&["HSET", "doc:0", "title", &"go ".repeat(100_000)])?;
     let phrase = |words| format!("\"{}\"", "go ".repeat(words));

@@ -92,7 +92,10 @@ fn random_elements_are_distinct_and_any_can_come_first(setup: &Setup) -> Result<
 }
 
 fn a_filter_that_needs_too_much_work_is_refused(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
+    let server = setup
+        .launch()
+        .option("command-max-steps", "2500000")
+        .start()?;
     let mut client = server.client()?;
     client.say(&format!(
         "VADD k VALUES 1 1 a SETATTR {{\"s\":\"{}\"}}",

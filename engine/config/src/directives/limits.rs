@@ -73,7 +73,7 @@ group! {
         /// nothing. The exceptions are scripts, and Bloom or cuckoo filters that fill up during the command,
         /// which keep the changes already made. A command can always make a few passes over its request and
         /// the values that it names, and process any number of items for a typical sketch or time series.
-        command_max_steps: u64 = 2_500_000,
+        command_max_steps: u64 = 10_000_000,
         "command-max-steps", LONG, Mutable, Live;
 
         /// Maximum number of keys that the server tracks for client-side caching; 0 means no limit. Above

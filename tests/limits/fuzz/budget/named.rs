@@ -3,8 +3,9 @@
 use super::{SMALL, Scale, load, start};
 use anyhow::{Result, ensure};
 use dovetail_engine::command::Group;
+use dovetail_tests::setup::subject;
 use dovetail_tests::value::Value;
-use dovetail_tests::{Client, until};
+use dovetail_tests::{Client, Launch, until};
 
 const SCALE: Scale = Scale {
     long: 20_000,
@@ -361,6 +362,16 @@ fn a_script_cannot_multiply_a_string_in_the_log_or_in_a_library() -> Result<()> 
     );
     let reply = client.call(&["FUNCTION", "LOAD", &library])?;
     ensure!(reply.text().contains("not enough memory"), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn a_sample_of_a_million_draws_is_within_the_default_budget() -> Result<()> {
+    let server = Launch::new(&subject()?).start()?;
+    let mut client = server.client()?;
+    client.expect("SADD dice 1 2 3 4 5 6", ":6\r\n")?;
+    let draws = client.say("SRANDMEMBER dice -1000000")?;
+    ensure!(draws.elements().len() == 1_000_000);
     Ok(())
 }
 
