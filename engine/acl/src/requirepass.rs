@@ -127,7 +127,10 @@ impl Acl {
     #[must_use]
     pub fn config_lines(&self, config: &Config) -> Vec<Vec<u8>> {
         let password = config.security.requirepass.expose();
-        let has_line = |user: &&Rc<User>| user.name() != DEFAULT_USER || self.needs_line(config);
+        let has_line = |user: &&Rc<User>| {
+            let is_fixed = config.password_places.fixed_users.contains_key(user.name());
+            !is_fixed && (user.name() != DEFAULT_USER || self.needs_line(config))
+        };
         let line = |user: &Rc<User>| {
             if user.name() == DEFAULT_USER && config.is_from_environment("requirepass") {
                 // In the file, the hash could be cracked.
@@ -151,15 +154,37 @@ impl Acl {
         }
 
         let lines = self.config_lines(config);
-        if !self.needs_line(config) {
-            if config.password_places.default_user.is_fixed() {
-                config.security.requirepass = self.stored_password.clone();
-            }
-        } else if is_from_environment {
+        if config.password_places.default_user.is_fixed() {
+            config.security.requirepass = self.stored_password.clone();
+        } else if is_from_environment && self.needs_line(config) {
             // The variable hides an older password in the file, which the line does not have.
             config.security.requirepass = Secret::default();
         }
         lines
+    }
+
+    /// The users that differ from a line which CONFIG REWRITE cannot change, each with the place of that line.
+    #[must_use]
+    pub fn unsaved_users<'c>(&self, config: &'c Config) -> Vec<(&'c [u8], &'c Place)> {
+        let (security, places) = (&config.security, &config.password_places);
+        let stored = self.stored_password.expose();
+
+        let mut unsaved = Vec::new();
+        for argv in &security.users.0 {
+            let argv: Vec<&[u8]> = argv.iter().map(|arg| arg.as_bytes()).collect();
+            if let Some(place) = places.fixed_users.get(argv[0])
+                && let Ok(mut user) = parse_user(&argv, &self.catalog, security.acl_pubsub_default)
+            {
+                let is_replaced = places.requirepass.outranks_files() && !stored.is_empty();
+                if argv[0] == DEFAULT_USER && is_replaced {
+                    user.set_only_password(stored);
+                }
+                if self.users.get(argv[0]).is_none_or(|it| **it != user) {
+                    unsaved.push((argv[0], place));
+                }
+            }
+        }
+        unsaved
     }
 
     /// Whether `requirepass` alone does not describe the default user.

@@ -1,6 +1,7 @@
 //! Where the operator has set the password of the default user, and which files hold passwords.
 
 use super::{Config, Kind, find, text};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Where a line of the configuration comes from.
@@ -49,24 +50,35 @@ impl fmt::Display for Place {
     }
 }
 
-/// The two places in a configuration that can give the default user a password.
+/// The places in a configuration that give users their passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PasswordPlaces {
     /// The last `requirepass`, which is the one that counts.
     pub requirepass: Place,
     /// The line `user default`.
     pub default_user: Place,
+    /// The users whose lines CONFIG REWRITE cannot change, by name. A second line for one of them would stop the start.
+    pub fixed_users: BTreeMap<Vec<u8>, Place>,
 }
 
 impl PasswordPlaces {
-    /// Notes the next `line` of the configuration. `place` is called only if the line is one of the two.
+    /// Notes the next `line` of the configuration. `place` is called only if the line concerns passwords.
     pub fn note(&mut self, line: &[u8], place: impl FnOnce() -> Place) {
         let words = text::split(line).unwrap_or_default();
         let row = words.first().and_then(|name| find(name));
         match (row.map(|(_, row)| row.name), words.get(1)) {
             (Some("requirepass"), _) => self.requirepass = place(),
-            (Some("user"), Some(name)) if name == b"default" => self.default_user = place(),
+            (Some("user"), Some(name)) => self.note_user(name, place()),
             _ => {}
+        }
+    }
+
+    fn note_user(&mut self, name: &[u8], place: Place) {
+        if name == b"default" {
+            self.default_user = place.clone();
+        }
+        if place.is_fixed() {
+            self.fixed_users.insert(name.to_vec(), place);
         }
     }
 }

@@ -105,7 +105,7 @@ log_events! {
     MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server or slow it down.";
     LOCAL_ONLY Notice "local-only" "Only local clients can connect.";
     NO_PASSWORD Warning "no-password" "Anyone who can reach the server over the network can use it without a password.";
-    PASSWORD_CONFLICT Warning "password-conflict" "`requirepass` and the line of the default user disagree.";
+    PASSWORD_CONFLICT Warning "password-conflict" "`requirepass` and the line of the default user disagree, or a rewrite cannot save a user.";
     PUBLIC_NODE_REFUSED Warning "public-node-refused" "The container image has no password, and has refused a connection to the cluster bus from a public address.";
     BACKLOG_LIMITED Warning "backlog-limited" "The operating system limit is lower than `tcp-backlog`.";
     OPEN_FILES_RAISED Notice "open-files-raised" "The open file limit was raised to accommodate `maxclients`.";

@@ -207,6 +207,19 @@ fn a_rewrite_says_if_an_included_line_keeps_the_old_password(setup: &Setup) -> R
     node.restart()
 }
 
+fn a_rewrite_does_not_repeat_the_users_of_an_included_file(setup: &Setup) -> Result<()> {
+    let launch = launch(setup, "include users.acl\n", Source::File, "leaked");
+    let users = "user default on >leaked ~* +@all -keys\nuser shop on >tea ~shop:* +@all\n";
+    let mut node = prepare(&launch, users)?;
+    node.restart()?;
+    run_with_leaked(&node, &["ACL SETUSER shop -get", "CONFIG REWRITE"])?;
+    node.await_log("rules of the user 'shop'")?;
+    ensure!(!node.log().contains("rules of the user 'default'"));
+
+    ensure!(ways_in(&mut node)? == "leaked");
+    Client::connect(&node.address())?.expect("AUTH shop tea", OK)
+}
+
 fn a_sentinel_starts_again_after_a_change_of_its_password(setup: &Setup) -> Result<()> {
     let text = "bind 127.0.0.1\nrequirepass leaked\nsentinel monitor db 127.0.0.1 1 1\n";
     let mut node = Node::new(&Launch::bare(&setup.program).config(text).flag("sentinel"))?;
@@ -226,5 +239,6 @@ one_poller!(
     a_saved_acl_file_keeps_the_new_password,
     a_rewrite_does_not_open_a_server_whose_users_are_unsaved,
     a_rewrite_says_if_an_included_line_keeps_the_old_password,
+    a_rewrite_does_not_repeat_the_users_of_an_included_file,
     a_sentinel_starts_again_after_a_change_of_its_password,
 );

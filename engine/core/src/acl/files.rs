@@ -50,9 +50,13 @@ pub(crate) fn rewrite_config(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Resul
 
     let users = ctx.acl.prepare_rewrite(&mut config);
     write(ctx, &config, &users, rewrite)?;
-    let place = &config.password_places.default_user;
-    if place.is_fixed() && config.security.requirepass != ctx.config.security.requirepass {
-        warn_of_unsaved_password(ctx, &format!("'user default' is {place}"));
+    for (name, place) in ctx.acl.unsaved_users(ctx.config) {
+        let name = name.escape_ascii();
+        let line = format!(
+            "WARNING: CONFIG REWRITE has not saved the password and the rules of the user '{name}', because its line is \
+             {place}. Change them there, or a restart will bring back the old ones"
+        );
+        ctx.host.log(log_event::PASSWORD_CONFLICT, &line);
     }
     Ok(())
 }
@@ -79,7 +83,11 @@ fn rewrite_beside_acl_file(
         let Some(Err(why)) = written else {
             return Ok(());
         };
-        warn_of_unsaved_password(ctx, &format!("it cannot write {path}: {why}"));
+        let line = format!(
+            "WARNING: CONFIG REWRITE has not saved the password of the default user, because it cannot write {path}: {why}. \
+             Change the password there, or a restart will bring back the old one"
+        );
+        ctx.host.log(log_event::PASSWORD_CONFLICT, &line);
     }
 
     if !config.password_places.requirepass.outranks_files() {
@@ -98,12 +106,4 @@ fn write(
         .rewrite_config(&mut |old| rewrite(config, old, Some(users)))?;
     ctx.acl.note_rewrite(config);
     Ok(())
-}
-
-fn warn_of_unsaved_password(ctx: &mut ServerCtx<'_>, reason: &str) {
-    let line = format!(
-        "WARNING: CONFIG REWRITE has not saved the password of the default user, because {reason}. Change the password \
-         there, or a restart will bring back the old one"
-    );
-    ctx.host.log(log_event::PASSWORD_CONFLICT, &line);
 }
