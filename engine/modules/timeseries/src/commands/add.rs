@@ -152,10 +152,16 @@ impl Addition {
         budget.add_input(series.input());
         budget.spend(series.change_steps(time, 0))?;
 
-        // The last value of a bucket is among the samples that are left.
-        let needs = |rule: &Rule, time_needed: u64| {
-            rule.aggregation.aggregator != Aggregator::Last
-                && rule.aggregation.bucket_of(time).start <= time_needed
+        // Whether `rule` needs samples up to the time `until` to compute the bucket.
+        let needs = |rule: &Rule, until: u64| {
+            let start = rule.aggregation.bucket_of(time).start;
+            match rule.aggregation.aggregator {
+                // The last value of a bucket is among the samples that are left.
+                Aggregator::Last => false,
+                // The line begins at the last sample before the bucket.
+                Aggregator::Twa => series.visible().before(start).is_none(),
+                _ => start <= until,
+            }
         };
         let oldest = series.visible().oldest_time();
         let is_cut =
@@ -172,13 +178,8 @@ impl Addition {
         let change = series
             .change_by(self.sample, self.policy_in(series, default))
             .map_err(refusal)?;
-        // The line of twa begins at the last sample before the bucket.
-        let has_lost = |rule: &Rule| match rule.aggregation.aggregator {
-            Aggregator::Twa => needs(rule, oldest.saturating_sub(1)),
-            _ => needs(rule, until),
-        };
         let follow = |rule| match links.destination(key.bytes, rule) {
-            Some(destination) if has_lost(rule) => {
+            Some(destination) if needs(rule, until) => {
                 fold(rule, change, series.visible(), &destination.samples)
             }
             _ => Some(Fold::Recompute),
