@@ -107,45 +107,31 @@ fn is_too_short(pattern: &Pattern, min_prefix: u64) -> bool {
     }
 }
 
-/// The words of `test`, each with its fields, if it is a phrase. Otherwise there are none.
-fn phrase_words(test: &Test) -> Vec<(&[u8], TextFields)> {
-    let Test::And(
-        parts,
-        Proximity {
-            is_phrase: true, ..
-        },
-    ) = test
-    else {
-        return Vec::new();
-    };
-    let words = parts.iter().map(|part| match &part.test {
-        Test::Term(Pattern::Exact(word), fields) => Some((&word[..], *fields)),
-        _ => None,
-    });
-    words.collect::<Option<_>>().unwrap_or_default()
-}
-
 impl Expansion {
     /// Begins the search for the patterns below `root`.
     pub(super) fn of(root: &Node) -> Self {
         let mut all = Self::default();
-        root.each_test(&mut |test| match test {
-            Test::Term(pattern, _) => all.patterns.push((None, pattern.clone())),
-            Test::Tags { field, patterns } => {
-                all.patterns.extend(
-                    patterns
-                        .iter()
-                        .map(|pattern| (Some(*field), pattern.clone())),
-                );
-            }
-            _ => {
-                for (word, _) in phrase_words(test) {
-                    let joined = [&[JOINED_MARK], word].concat();
-                    all.patterns.push((None, Pattern::Exact(joined)));
-                }
-            }
-        });
+        all.add_patterns(root);
         all
+    }
+
+    /// Adds the patterns of `node` and of the nodes below it, in the order in which [`Builder`] takes them.
+    fn add_patterns(&mut self, node: &Node) {
+        for (word, _) in node.quoted_words() {
+            let joined = [&[JOINED_MARK], word].concat();
+            self.patterns.push((None, Pattern::Exact(joined)));
+        }
+
+        match &node.test {
+            Test::Term(pattern, _) => self.patterns.push((None, pattern.clone())),
+            Test::Tags { field, patterns } => {
+                let tags = patterns
+                    .iter()
+                    .map(|pattern| (Some(*field), pattern.clone()));
+                self.patterns.extend(tags);
+            }
+            _ => node.parts().iter().for_each(|part| self.add_patterns(part)),
+        }
     }
 
     /// Continues to look up the terms of the patterns in the index. A pattern gets at most
@@ -504,7 +490,7 @@ impl Builder<'_> {
         let mut part = match &node.test {
             Test::All => Part::new(Kind::All, all, all / DENSE, 0),
             Test::Nothing => Part::nothing(),
-            Test::Term(_, fields) => self.terms(Some(*fields)),
+            Test::Term(_, fields) => self.word(node, *fields),
             Test::Tags { patterns, .. } => {
                 let tags = patterns.iter().map(|_| self.terms(None));
                 Part::union(tags.collect(), UnionOf::Alternatives)
@@ -516,7 +502,7 @@ impl Builder<'_> {
                 let documents = self.index.missing(*field).len();
                 Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
             }
-            Test::And(all, proximity) => self.intersection(&node.test, all, *proximity),
+            Test::And(all, proximity) => self.intersection(node, all, *proximity),
             Test::Or(any) => {
                 let parts = any.iter().map(|child| self.part(child));
                 Part::union(parts.collect(), UnionOf::Alternatives)
@@ -528,10 +514,25 @@ impl Builder<'_> {
         part
     }
 
-    /// The part for `test`, which is the intersection of `all`. A word of a phrase also matches its joined word.
-    fn intersection(&mut self, test: &Test, all: &[Node], proximity: Proximity) -> Part {
-        let words = phrase_words(test).into_iter();
-        let joined: Vec<Part> = words.map(|(_, fields)| self.terms(Some(fields))).collect();
+    /// The parts for the [joined words](JOINED_MARK) that the quoted words of `node` also match.
+    fn joined_words(&mut self, node: &Node) -> Vec<Part> {
+        let words = node.quoted_words().into_iter();
+        words.map(|(_, fields)| self.terms(Some(fields))).collect()
+    }
+
+    /// The part for `node`, which is a term or a pattern in `fields`.
+    fn word(&mut self, node: &Node, fields: TextFields) -> Part {
+        let joined = self.joined_words(node).pop();
+        let plain = self.terms(Some(fields));
+        match joined {
+            Some(joined) => Part::union(vec![plain, joined], UnionOf::TermsOfOnePattern),
+            None => plain,
+        }
+    }
+
+    /// The part for `node`, which is the intersection of `all`.
+    fn intersection(&mut self, node: &Node, all: &[Node], proximity: Proximity) -> Part {
+        let joined = self.joined_words(node);
         let parts: Vec<Part> = all.iter().map(|child| self.part(child)).collect();
         if joined.iter().all(|part| part.term_id().is_none()) {
             return Part::intersection(parts, proximity, Vec::new());

@@ -58,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) weight: f64,
     /// Whether `@field:` stands before it.
     is_scoped: bool,
+    /// Whether it is a single word in quotes in dialect 1, which is no phrase there.
+    is_quoted: bool,
 }
 
 impl From<Test> for Node {
@@ -66,6 +68,7 @@ impl From<Test> for Node {
             test,
             weight: 1.0,
             is_scoped: false,
+            is_quoted: false,
         }
     }
 }
@@ -78,6 +81,20 @@ impl Node {
             Test::Not(part) | Test::Optional(part) => std::slice::from_ref(part),
             _ => &[],
         }
+    }
+
+    /// The words that were written in quotes, each with its fields, if the node is a phrase or such a word.
+    pub(crate) fn quoted_words(&self) -> Vec<(&[u8], TextFields)> {
+        let words = match &self.test {
+            Test::And(parts, proximity) if proximity.is_phrase => &parts[..],
+            Test::Term(..) if self.is_quoted => std::slice::from_ref(self),
+            _ => &[],
+        };
+        let words = words.iter().map(|word| match &word.test {
+            Test::Term(Pattern::Exact(term), fields) => Some((&term[..], *fields)),
+            _ => None,
+        });
+        words.collect::<Option<_>>().unwrap_or_default()
     }
 
     /// Calls `visit` with the test of this node and of all nodes below it, in the order of the query.

@@ -214,7 +214,10 @@ impl<'q> Parser<'q> {
         let mut terms = self.adjacent_terms(Quoting::Quoted)?;
         self.require(b'"')?;
         Ok(match terms.len() {
-            1 => terms.remove(0),
+            1 => Node {
+                is_quoted: true,
+                ..terms.remove(0)
+            },
             _ => phrase_of(terms),
         })
     }

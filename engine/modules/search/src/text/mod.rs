@@ -28,7 +28,7 @@ pub(crate) const PHONETIC_MARK: u8 = b'<';
 /// Stands before the name of a group of synonyms.
 pub(crate) const SYNONYM_MARK: u8 = b'~';
 /// Stands before a joined word: words with only line breaks between them, written as one. Redis indexes them that way, so RedisVL
-/// leaves line breaks out of its phrases. Only phrases look for such a term. It occurs in pairs: at the position of its first
+/// leaves line breaks out of its phrases. Only words in quotes look for such a term. It occurs in pairs: at the position of its first
 /// word, and at the position after its last.
 pub(crate) const JOINED_MARK: u8 = b'\n';
 
