@@ -126,6 +126,7 @@ fn each_command_that_reads_an_index_waits_for_it() {
 #[test]
 fn a_transaction_or_a_script_cannot_wait_and_gets_an_error() {
     let mut rig = Rig::new();
+    rig.last(&["CONFIG SET command-max-steps 20000"]);
     for command in [COUNT, "FT.AGGREGATE i *", "FT.DROPINDEX i DD"] {
         let replies = rig.last(&["FT.DROPINDEX i", "MULTI", CREATE, command, "EXEC"]);
         let replies = replies.items().expect("the transaction has run");

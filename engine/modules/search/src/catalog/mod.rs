@@ -84,9 +84,9 @@ const DB: DbIndex = DbIndex(0);
 /// The work of one step in the background.
 const STEP: Steps = Steps(2000);
 /// How many such steps a request that waits for an index does in a time slice.
-const STEPS_OF_REQUEST: usize = 10;
-/// The same for a transaction or a script, which fails if they do not suffice. That is about the default `command-max-steps`.
-const STEPS_OF_TRANSACTION: usize = 1250;
+const STEPS_OF_REQUEST: u64 = 10;
+/// The same for a transaction or a script, which fails if they do not suffice. A low `command-max-steps` allows fewer.
+const STEPS_OF_TRANSACTION: u64 = 1250;
 /// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
 /// The work of that scan. The rest, such as large documents, is left to the background.
@@ -270,7 +270,7 @@ impl Catalog {
             // A transaction or a script cannot wait, and must see its own writes.
             let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
             index.follow_expiry(ctx.keyspace, &mut self.buffers, Steps::ALL);
-            steps = STEPS_OF_TRANSACTION;
+            steps = (ctx.limits().steps / STEP.0).clamp(STEPS_OF_REQUEST, STEPS_OF_TRANSACTION);
         }
 
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
