@@ -88,6 +88,12 @@ fn document(server: &Server, key: &str) -> Result<String> {
     Ok(server.client()?.call(&["JSON.GET", key])?.text())
 }
 
+fn ensure_document(server: &Server, expected: &str) -> Result<()> {
+    let found = document(server, "k")?;
+    ensure!(found == expected, "{found}");
+    Ok(())
+}
+
 fn a_write_is_replayed_by_the_rules_of_the_author_that_the_aof_reveals(
     setup: &Setup,
 ) -> Result<()> {
@@ -183,14 +189,7 @@ fn a_write_is_replayed_by_the_rules_of_the_author_that_the_aof_reveals(
         ),
     ] {
         let server = start_in_dir(&logging(setup), aof(version, &increment)?);
-        findings.row(
-            name,
-            server.and_then(|server| {
-                let found = document(&server, "k")?;
-                ensure!(found == expected, "{found}");
-                Ok(())
-            }),
-        );
+        findings.row(name, server.and_then(|it| ensure_document(&it, expected)));
     }
     findings.verdict()
 }

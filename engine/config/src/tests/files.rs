@@ -354,17 +354,14 @@ fn a_cluster_node_needs_a_port_that_leaves_one_for_the_bus() {
 
 #[test]
 fn a_line_that_needs_a_missing_feature_is_an_error_with_advice() {
-    for (line, shown, missing, advice) in [(
-        "RDB-DEL-SYNC-FILES yes",
-        "RDB-DEL-SYNC-FILES yes",
+    let error = load("hz 20\nRDB-DEL-SYNC-FILES yes\ntimeout 5").unwrap_err();
+    let text = error.to_string();
+    for part in [
+        "at line 2\n>>> 'RDB-DEL-SYNC-FILES yes'\nDovetail ",
         "does not delete the snapshots",
         "repl-diskless-sync",
-    )] {
-        let error = load(&format!("hz 20\n{line}\ntimeout 5")).unwrap_err();
-        let text = error.to_string();
-        let start = format!("at line 2\n>>> '{shown}'\nDovetail ");
-        assert!(text.contains(&start), "{text}");
-        assert!(text.contains(missing) && text.contains(advice), "{text}");
+    ] {
+        assert!(text.contains(part), "{text}");
     }
 }
 
