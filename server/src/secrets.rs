@@ -21,7 +21,7 @@ use std::{env, fs, io};
 const HIDDEN_ARGUMENTS: &str = "DOVETAIL_HIDDEN_ARGUMENTS";
 
 /// Adds the secret directives from variables such as `DOVETAIL_REQUIREPASS`. They override the configuration file,
-/// and the options override them. An empty variable does not remove a password.
+/// and the options override them. Neither an empty variable nor an empty `--requirepass` removes a password.
 pub(crate) fn add_from_environment(sources: &mut Sources) {
     let mut options = Vec::new();
     for row in dovetail_config::all().filter(|row| matches!(row.kind, Kind::Secret)) {
@@ -45,7 +45,15 @@ pub(crate) fn add_from_environment(sources: &mut Sources) {
             sources.secrets.push((row.name, value.into()));
         }
     }
-    options.append(&mut sources.options);
+
+    // A Compose file passes `--requirepass ""` if a variable is unset, which would open the server.
+    let mut given = std::mem::take(&mut sources.options).into_iter().peekable();
+    while let Some(option) = given.next() {
+        let is_password = option.eq_ignore_ascii_case(b"--requirepass");
+        if !is_password || given.next_if(Vec::is_empty).is_none() {
+            options.push(option);
+        }
+    }
     sources.options = options;
 }
 

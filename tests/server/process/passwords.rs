@@ -126,9 +126,15 @@ fn a_password_from_outside_replaces_those_of_the_file(setup: &Setup) -> Result<(
     Ok(())
 }
 
-fn an_empty_option_leaves_the_line_its_password(setup: &Setup) -> Result<()> {
-    let launch = setup.launch().config(LEAKED).option("requirepass", "");
-    ensure!(ways_in(&mut Node::new(&launch)?)? == "leaked");
+fn an_empty_option_removes_no_password(setup: &Setup) -> Result<()> {
+    for launch in [
+        setup.launch().config(LEAKED),
+        launch(setup, "", Source::File, "leaked"),
+        launch(setup, "", Source::Environment, "leaked"),
+    ] {
+        let launch = launch.option("requirepass", "");
+        ensure!(ways_in(&mut Node::new(&launch)?)? == "leaked");
+    }
     Ok(())
 }
 
@@ -233,7 +239,7 @@ one_poller!(
     a_line_that_contradicts_requirepass_stops_the_start,
     each_advice_of_the_refusal_works,
     a_password_from_outside_replaces_those_of_the_file,
-    an_empty_option_leaves_the_line_its_password,
+    an_empty_option_removes_no_password,
     no_password_enables_a_disabled_user,
     a_rewrite_keeps_the_new_password,
     a_saved_acl_file_keeps_the_new_password,
