@@ -51,10 +51,10 @@ impl KeyScope {
         self.shows_all() || self.any(db, |it| it.allows_key(key, KeyAccess::READ))
     }
 
-    /// Whether the user may write every possible key of `db`.
+    /// Whether the user may write every possible key of `db` that begins with `prefix`.
     #[must_use]
-    pub fn writes_all(&self, db: DbIndex) -> bool {
-        self.user.is_none() || self.any(Some(db), |it| it.allows_prefix(b"", KeyAccess::WRITE))
+    pub fn writes_all(&self, db: DbIndex, prefix: &[u8]) -> bool {
+        self.user.is_none() || self.any(Some(db), |it| it.allows_prefix(prefix, KeyAccess::WRITE))
     }
 
     /// Whether the user may write `key`.

@@ -142,6 +142,20 @@ fn the_commands_of_a_cluster_keep_to_the_patterns(setup: &Setup) -> Result<()> {
     node.client()?.expect("DBSIZE", ":2\r\n")
 }
 
+fn a_flush_spares_the_indexes_of_others(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut admin = server.client()?;
+    let mut shop = log_in(&server, SHOP)?;
+    shop.expect("FT.CREATE own PREFIX 1 shop: SCHEMA name TEXT", OK)?;
+    admin.expect("FT.CREATE foreign PREFIX 1 login: SCHEMA name TEXT", OK)?;
+    for request in ["FLUSHDB", "FLUSHALL"] {
+        ensure_refused(&mut shop, request)?;
+    }
+
+    admin.expect("FT.DROPINDEX foreign", OK)?;
+    shop.expect("FLUSHDB", OK)
+}
+
 fn the_requests_of_others_stay_hidden(setup: &Setup) -> Result<()> {
     let (server, mut admin) = shared(setup)?;
     let mut monitor = log_in(&server, SHOP)?;
@@ -151,6 +165,8 @@ fn the_requests_of_others_stay_hidden(setup: &Setup) -> Result<()> {
 
     monitor.expect("MONITOR", OK)?;
     admin.expect("MSET shop:2 open login:9f3a ann", OK)?;
+    admin.say("SCAN 0 MATCH login:9f3a")?;
+    admin.say("EVAL return 0 login:9f3a")?;
     admin.expect("SET shop:1 closed", OK)?;
     let line = monitor.read()?.text();
     ensure!(line.ends_with(r#""SET" "shop:1" "closed""#), "{line}");
@@ -171,5 +187,6 @@ one_poller!(
     a_flush_or_swap_spares_the_keys_of_others,
     an_application_that_is_alone_in_its_database_flushes_it,
     the_commands_of_a_cluster_keep_to_the_patterns,
+    a_flush_spares_the_indexes_of_others,
     the_requests_of_others_stay_hidden,
 );

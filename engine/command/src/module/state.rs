@@ -83,6 +83,11 @@ pub trait ModuleState: Any {
     /// a flush those of this state are gone, and SWAPDB leaves them as they were.
     fn dataset_replaced(&mut self, keyspace: &Keyspace);
 
+    /// The key prefixes that parts of the state belong to, as an index does. A flush of database 0 drops those parts, so its
+    /// user must be allowed to write all these prefixes.
+    fn key_prefixes(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
     /// Whether the state reads the blocks with this type and version. All others are opaque to the server.
     fn reads_block(&self, id: ModuleId) -> bool;
 

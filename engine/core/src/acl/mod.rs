@@ -8,5 +8,5 @@ mod unnamed_keys;
 mod users;
 
 pub(crate) use files::{Rewrite, load_users, rewrite_config};
-pub(crate) use unnamed_keys::{check_database, check_slot, shows_request};
+pub(crate) use unnamed_keys::{check_database, check_module_states, check_slot, shows_request};
 pub(crate) use users::{apply_config, log_denial, note_denial};

@@ -15,6 +15,11 @@ const FOREIGN_KEY: CmdError = CmdError::fixed(
      give it a database of its own, or add the rule %W~* to it",
 );
 
+const FOREIGN_INDEX: CmdError = CmdError::fixed(
+    "NOPERM This command would drop an index or a dictionary that the user may not write. Delete the user's own keys with \
+     SCAN and UNLINK, give it a database other than 0, or add the rule %W~* to it",
+);
+
 /// How many keys of a slot one step of the search visits.
 const SLOT_STEP: usize = 1000;
 
@@ -23,6 +28,23 @@ pub(crate) fn check_database(ctx: &mut ServerCtx<'_>, db: DbIndex, written: DbIn
     check(ctx, db, written, |keys, cursor, visit| {
         keys.scan(cursor, visit)
     })
+}
+
+/// Refuses a flush of database 0 if it would drop a part of a module's state, such as an index, that belongs to other users.
+pub(crate) fn check_module_states(ctx: &mut ServerCtx<'_>) -> Outcome {
+    let scope = ctx.key_scope();
+    let may_write = |prefix: &[u8]| scope.writes_all(DbIndex(0), prefix);
+    if ctx.replays_records() || may_write(b"") {
+        return Ok(());
+    }
+
+    let states = ctx.modules.iter();
+    let prefixes: Vec<_> = states.flat_map(|it| it.borrow().key_prefixes()).collect();
+    if let Some(foreign) = prefixes.into_iter().find(|prefix| !may_write(prefix)) {
+        note_foreign_key(ctx, foreign.into());
+        return Err(FOREIGN_INDEX);
+    }
+    Ok(())
 }
 
 /// Refuses the running command if `slot` has a key, in any database, that the user may not write.
@@ -47,7 +69,7 @@ fn check(
         return Ok(());
     }
     let scope = ctx.key_scope();
-    if scope.writes_all(written) {
+    if scope.writes_all(written, b"") {
         return Ok(());
     }
 
@@ -60,7 +82,8 @@ fn check(
             }
         });
         if let Some(key) = foreign {
-            return Err(deny(ctx, key));
+            note_foreign_key(ctx, key);
+            return Err(FOREIGN_KEY);
         }
         if cursor == 0 {
             return Ok(());
@@ -69,7 +92,7 @@ fn check(
 }
 
 /// The name of `key` goes only into ACL LOG, because it may be a secret.
-fn deny(ctx: &mut ServerCtx<'_>, key: Box<[u8]>) -> CmdError {
+fn note_foreign_key(ctx: &mut ServerCtx<'_>, key: Box<[u8]>) {
     let context = if ctx.server.is_in_script() {
         DeniedIn::Script
     } else if ctx.may_block() {
@@ -85,11 +108,11 @@ fn deny(ctx: &mut ServerCtx<'_>, key: Box<[u8]>) -> CmdError {
         user: user.unwrap_or_default(),
     };
     log_denial(ctx, denied);
-    FOREIGN_KEY
 }
 
 /// Whether a user with this `scope` may see the request `args` of another client, because it may read all keys there. False
-/// if the keys cannot be found, as in an entry of the slow log that was cut short.
+/// if the keys cannot be found, as in an entry of the slow log that was cut short. The arguments of a request without keys,
+/// such as a search or a script, can be anybody's data.
 pub(crate) fn shows_request(
     scope: &KeyScope,
     commands: &CommandTable,
@@ -107,8 +130,11 @@ pub(crate) fn shows_request(
         return false;
     }
 
+    let mut has_keys = false;
     let hidden = find_key(spec, args, |key| {
-        !key.flags.intersects(KeyFlags::NOT_KEY) && !scope.shows_value(db, args.get(key.index))
+        let is_key = !key.flags.intersects(KeyFlags::NOT_KEY);
+        has_keys |= is_key;
+        is_key && !scope.shows_value(db, args.get(key.index))
     });
-    matches!(hidden, Ok(None))
+    matches!(hidden, Ok(None)) && (has_keys || args.len() == 1)
 }

@@ -1,7 +1,7 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
 use super::row;
-use crate::acl::check_database;
+use crate::acl::{check_database, check_module_states};
 use crate::ctx::{Caller as _, ServerCtx, ServerSpec};
 use crate::memory::{free_all_now, is_worth_waiting_for};
 use crate::persistence::save_empty_snapshot;
@@ -67,6 +67,7 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     for db in (0..).map(DbIndex).take(ctx.keyspace.count()) {
         check_database(ctx, db, db)?;
     }
+    check_module_states(ctx)?;
     refuse_if_keys_may_return(ctx)?;
     announce_flush(ctx, None);
     module::drop_blocks(ctx);
@@ -84,6 +85,9 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_lazy = is_lazy(ctx, args)?;
     check_database(ctx, ctx.db, ctx.db)?;
+    if ctx.db == DbIndex(0) {
+        check_module_states(ctx)?;
+    }
     refuse_if_keys_may_return(ctx)?;
     announce_flush(ctx, Some(ctx.db));
     ctx.keyspace.flush(ctx.db);

@@ -455,6 +455,14 @@ impl ModuleState for Catalog {
         !self.indexes.is_empty()
     }
 
+    fn key_prefixes(&self) -> Vec<Vec<u8>> {
+        let mut prefixes: Vec<_> = self.dictionaries.keys().cloned().collect();
+        for index in self.indexes.values() {
+            prefixes.extend_from_slice(&index.borrow().schema().prefixes);
+        }
+        prefixes
+    }
+
     fn followed_keys(&self) -> KeyFilter {
         // The filter holds no index, because the pins of an index hold parts of the keyspace.
         let prefixes = Rc::downgrade(&self.prefixes);
