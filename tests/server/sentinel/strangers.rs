@@ -80,7 +80,13 @@ fn a_stranger_may_ask_but_not_reconfigure() -> Result<()> {
             let reply = stranger.say(command)?;
             ensure!(!reply.is_error(), "{command}: {reply}");
         }
-        sentinel.client()?.expect("SENTINEL REMOVE db", OK)
+
+        let mut operator = sentinel.client()?;
+        ensure!(!stranger.say("SENTINEL INFO-CACHE db")?.is_error());
+        operator.expect("SENTINEL SET db auth-pass secret", OK)?;
+        let reply = stranger.say("SENTINEL INFO-CACHE db")?;
+        ensure!(reply.text().starts_with("DENIED "), "{reply}");
+        operator.expect("SENTINEL REMOVE db", OK)
     })
 }
 

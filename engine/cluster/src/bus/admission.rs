@@ -50,8 +50,8 @@ impl ClusterBus {
         let ip = node.address.ip.map(|ip| ip.to_string()).unwrap_or_default();
         let line = format!(
             "Node {} at {ip} has not joined, because it has not proved that it knows the password{cause}. Give it the \
-             requirepass, masteruser and masterauth of this node and open its port for clients, or add {ip} to \
-             cluster-trusted-networks on each Dovetail node. Then repeat CLUSTER MEET",
+             requirepass, masteruser and masterauth of this node, check that the last two log in to both nodes, and open \
+             its port for clients. Or add {ip} to cluster-trusted-networks on each Dovetail node. Then repeat CLUSTER MEET",
             node.id
         );
         let event = log_event::CLUSTER_MEMBERS.at(LogLevel::Warning);

@@ -3,7 +3,7 @@
 //! With IS-MASTER-DOWN-BY-ADDR another sentinel also asks for a vote, which changes the state.
 
 use super::describe::{self, Fields};
-use super::{Call, error, named};
+use super::{Call, Caller, PROTECTED, error, named};
 use crate::address::Address;
 use crate::config::{is_id, text};
 use crate::election::Vote;
@@ -133,8 +133,14 @@ pub(super) fn ckquorum(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
 
 pub(super) fn info_cache(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let names = call.args.iter_from(2);
-    let reply = &mut call.reply;
     let found: Vec<&WatchedPrimary> = names.filter_map(|name| monitor.by_name(name)).collect();
+    // The servers themselves would not tell this client.
+    let has_password = |it: &&WatchedPrimary| !it.group.settings().password.is_empty();
+    if call.caller == Caller::Stranger && found.iter().any(has_password) {
+        return Err(CmdError::fixed(PROTECTED));
+    }
+
+    let reply = &mut call.reply;
     reply.map(found.len());
     for WatchedPrimary { group, .. } in found {
         reply.field(&group.name).array(group.nodes().count());
