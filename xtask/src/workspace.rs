@@ -64,7 +64,7 @@ impl Workspace {
 fn holds_sources(folder: &str) -> bool {
     match folder {
         ".cargo" | ".ci" | ".github" => true,
-        "target" | "node_modules" => false,
+        "target" | "node_modules" | "generated" => false,
         _ => !folder.starts_with('.'),
     }
 }
