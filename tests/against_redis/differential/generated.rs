@@ -55,7 +55,8 @@ fn run_plan_on(
 fn limited_users_are_answered_as_by_the_oracle(setup: &Setup) -> Result<()> {
     use Family::{Hashes, Keys, Strings, Transactions};
     for rules in [
-        "+@all -@dangerous -incr ~a ~key:1 %R~b %R~key:2 %W~c %W~key:3 &*",
+        // The oracle would list keys outside the patterns. `process::key_patterns` tests those two commands.
+        "+@all -@dangerous -incr -scan -randomkey ~a ~key:1 %R~b %R~key:2 %W~c %W~key:3 &*",
         "+@read +@transaction +set +lpush +sadd ~* &*",
     ] {
         let servers = ServerPair::start(setup, &[])?.limited_to(rules);
