@@ -164,7 +164,7 @@ fn enable_cluster(node: &mut Node, validity: Validity, host: &str) -> Result<()>
     let lines = format!(
         "cluster-node-timeout {UNARMED_NODE_TIMEOUT_MS}\n\
          cluster-replica-validity-factor {validity_factor}\n\
-         cluster-migration-barrier 2\n"
+         cluster-migration-barrier 99\n"
     );
     add_config(node, &lines)?;
     if host == HOST_NAME {
