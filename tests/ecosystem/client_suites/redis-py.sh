@@ -31,5 +31,9 @@ left_out=(
 options=(--redis-mod-url redis://localhost:6379 -k "$(printf 'not %s and ' "${left_out[@]}") test")
 
 server 6379
+# The first Chinese index unpacks the dictionary, which takes longer than redis-py's timeout on a busy machine.
+redis-cli FT.CREATE first LANGUAGE chinese SCHEMA text TEXT
+redis-cli FLUSHALL
+
 pytest_group resp2 "${options[@]}" --protocol 2 tests/test_{search,json,timeseries,bloom,vsets}.py
 pytest_group resp3 "${options[@]}" tests/{,test_asyncio/}test_{search,json,timeseries,bloom,vsets}.py
