@@ -449,11 +449,11 @@ impl ClientPair {
         // Wait until keys with a TTL of a millisecond have expired on both servers, not only on the slower
         // one.
         self.both(&words("DEBUG SLEEP 0.003"))?;
-        // In Redis 8, the limit of `embstr` depends on the length of the key.
+        // In Redis 8 and Valkey 9.1, the limit of `embstr` depends on the length of the key.
         let (_, info) = self.both(&words("INFO server"))?;
-        let embeds_keys = Info::new(info.text())
-            .text("redis_version")?
-            .starts_with("8.");
+        let info = Info::new(info.text());
+        let embeds_keys =
+            info.text("redis_version")?.starts_with("8.") || info.get("valkey_version").is_some();
         for db in 0..DATABASES {
             let mut found = Vec::new();
             let select = words(&format!("SELECT {db}"));
