@@ -91,7 +91,7 @@ fn a_node_of_redis_joins_from_a_trusted_network() -> Result<()> {
     let ours = start_node(&protected()?)?;
     let redis = start_node(&launch_redis7()?.option("requirepass", "secret"))?;
     redis.meet(&ours)?;
-    ours.await_log("or add 127.0.0.1 to cluster-trusted-networks")?;
+    ours.await_log("Or add 127.0.0.1 to cluster-trusted-networks")?;
     ensure!(!knows(&ours, &redis)?);
 
     ours.run("CONFIG SET cluster-trusted-networks 127.0.0.1")?;

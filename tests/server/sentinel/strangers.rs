@@ -82,6 +82,7 @@ fn a_stranger_may_ask_but_not_reconfigure() -> Result<()> {
         }
 
         let mut operator = sentinel.client()?;
+        let mut stranger = from_outside(sentinel.port())?;
         ensure!(!stranger.say("SENTINEL INFO-CACHE db")?.is_error());
         operator.expect("SENTINEL SET db auth-pass secret", OK)?;
         let reply = stranger.say("SENTINEL INFO-CACHE db")?;
