@@ -51,6 +51,12 @@ impl KeyScope {
         self.shows_all() || self.any(db, |it| it.allows_key(key, KeyAccess::READ))
     }
 
+    /// Whether the user may see what other clients have sent to any key. `db` is `None` if it is unknown.
+    #[must_use]
+    pub fn shows_all_values(&self, db: Option<DbIndex>) -> bool {
+        self.shows_all() || self.any(db, Selector::reads_all_keys)
+    }
+
     /// Whether the user may write every possible key of `db` that begins with `prefix`.
     #[must_use]
     pub fn writes_all(&self, db: DbIndex, prefix: &[u8]) -> bool {

@@ -181,6 +181,21 @@ fn the_requests_of_others_stay_hidden(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn a_monitor_sees_requests_without_keys_that_hide_nothing(setup: &Setup) -> Result<()> {
+    let (server, mut admin) = shared(setup)?;
+
+    for (rules, first) in [("%R~* +monitor", "EVAL"), (SHOP, "ECHO")] {
+        let mut monitor = log_in(&server, rules)?;
+        monitor.expect("MONITOR", OK)?;
+        admin.say("EVAL return 0 login:9f3a")?;
+        admin.say("ECHO marker")?;
+
+        let line = monitor.read()?.text();
+        ensure!(line.contains(first), "{rules}: {line}");
+    }
+    Ok(())
+}
+
 one_poller!(
     a_user_with_patterns_lists_only_its_keys,
     randomkey_finds_the_few_keys_of_a_user,
@@ -189,4 +204,5 @@ one_poller!(
     the_commands_of_a_cluster_keep_to_the_patterns,
     a_flush_spares_the_indexes_of_others,
     the_requests_of_others_stay_hidden,
+    a_monitor_sees_requests_without_keys_that_hide_nothing,
 );

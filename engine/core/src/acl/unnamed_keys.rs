@@ -5,7 +5,7 @@ use crate::ctx::ServerCtx;
 use dovetail_acl::{Denied, DeniedFor, DeniedIn, KeyScope};
 use dovetail_base::DbIndex;
 use dovetail_command::keys::find_key;
-use dovetail_command::spec::KeyFlags;
+use dovetail_command::spec::{Categories, KeyFlags};
 use dovetail_command::{CmdError, CommandTable, Outcome, Server as _};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_resp::Args;
@@ -112,14 +112,14 @@ fn note_foreign_key(ctx: &mut ServerCtx<'_>, key: Box<[u8]>) {
 
 /// Whether a user with this `scope` may see the request `args` of another client, because it may read all keys there. False
 /// if the keys cannot be found, as in an entry of the slow log that was cut short. The arguments of a request without keys,
-/// such as a search or a script, can be anybody's data.
+/// such as a search or a script, can be anybody's data, unless it only concerns the connection.
 pub(crate) fn shows_request(
     scope: &KeyScope,
     commands: &CommandTable,
     db: Option<DbIndex>,
     args: &Args<'_>,
 ) -> bool {
-    if scope.shows_all() {
+    if scope.shows_all_values(db) {
         return true;
     }
     let Ok(command) = commands.resolve(args) else {
@@ -136,5 +136,6 @@ pub(crate) fn shows_request(
         has_keys |= is_key;
         is_key && !scope.shows_value(db, args.get(key.index))
     });
-    matches!(hidden, Ok(None)) && (has_keys || args.len() == 1)
+    let has_no_data = args.len() == 1 || spec.all_categories().contains(Categories::CONNECTION);
+    matches!(hidden, Ok(None)) && (has_keys || has_no_data)
 }
