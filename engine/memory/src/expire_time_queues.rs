@@ -3,6 +3,7 @@
 //! Outdated items count towards `maxmemory`, so a full cache would hold fewer keys as they pile up. When there are too
 //! many, a *sweep* drops those whose keys are gone, which the table shows without reading a record. If many remain,
 //! they are duplicates or belong to keys without a TTL. Then a *rebuild* moves each key from the old queue to a new one.
+//! It marks each record that it has moved, so it waits while a forked child shares the records.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,8 @@ pub(crate) const CLEANED_PER_CHANGE: u32 = 16;
 const NEEDED_PER_OUTDATED: usize = 5;
 /// This many further outdated items are tolerated, so that a small queue is rarely cleaned.
 const FEW: usize = 2048;
+/// While a rebuild waits, the queue may grow by one item for this many bytes of records, which is less than 1 % of them.
+const RECORD_BYTES_PER_WAITING_ITEM: usize = 1024;
 
 /// Room for the items that a rebuild looks up together.
 pub(crate) type RebuildBatch = [Locator; CLEANED_PER_CHANGE as usize];
@@ -38,6 +41,8 @@ pub(crate) struct ExpireTimeQueues {
     pub(crate) old: RadixQueue,
     /// Where a running sweep of `present` continues.
     sweep: Option<SweepCursor>,
+    /// While a rebuild waits for a forked child: the number of items at which it goes on anyway.
+    waiting_len_max: Option<usize>,
 }
 
 impl ExpireTimeQueues {
@@ -55,6 +60,26 @@ impl ExpireTimeQueues {
         !self.old.is_empty()
     }
 
+    /// Whether the running rebuild should wait, because its marks would copy all pages that a forked child shares. Removing keys
+    /// never ends the wait. Many new items do, or the queue would grow without a limit.
+    pub(crate) fn rebuild_waits<T>(&mut self, table: &Table<T>) -> bool {
+        if !table.slab.is_forked.get() {
+            self.waiting_len_max = None;
+            return false;
+        }
+
+        let len = self.len();
+        let len_max = self.waiting_len_max.get_or_insert_with(|| {
+            let by_records = table.slab.live_bytes() / RECORD_BYTES_PER_WAITING_ITEM;
+            len + by_records.max(len / NEEDED_PER_OUTDATED) + FEW
+        });
+        if len > *len_max {
+            // The rebuild shortens the queue, which must not make it wait again.
+            *len_max = 0;
+        }
+        len <= *len_max
+    }
+
     /// Starts a sweep if the queue has too many outdated items, or continues it for about `steps` items. `needed` is the
     /// number of items that the queue should have. Returns true if it has begun a rebuild. No rebuild may be running.
     #[inline]
@@ -70,6 +95,7 @@ impl ExpireTimeQueues {
         let needs_rebuild = self.present.len() > needed + tolerated / 2;
         if needs_rebuild {
             std::mem::swap(&mut self.present, &mut self.old);
+            self.waiting_len_max = None;
         }
         needs_rebuild
     }

@@ -135,7 +135,9 @@ impl ExpireTimes {
             "each record with a deadline has an item"
         );
         if self.queues.is_rebuilding() {
-            self.continue_rebuild(table, steps);
+            if !self.queues.rebuild_waits(table) {
+                self.continue_rebuild(table, steps);
+            }
         } else if self.queues.sweep(table, self.count, steps) {
             self.mark ^= EXPIRE_TIME_MARK;
         }

@@ -83,7 +83,9 @@ impl InnerExpireTimes {
     /// Sweeps or rebuilds the queue for about `steps` items, if it has too many outdated ones.
     fn limit_outdated<T>(&mut self, table: &mut Table<T>, steps: &mut u32, earliest: Earliest<T>) {
         if self.queues.is_rebuilding() {
-            self.continue_rebuild(table, steps, earliest);
+            if !self.queues.rebuild_waits(table) {
+                self.continue_rebuild(table, steps, earliest);
+            }
         } else if self.queues.sweep(table, self.entries, steps) {
             self.mark ^= MARK;
         }
@@ -121,8 +123,12 @@ impl InnerExpireTimes {
         at: u64,
     ) {
         let id = segment.slot(pos).id();
-        let tag = self.marked_tag(table.record(id).tag());
-        table.record_mut(id).set_tag(tag);
+        let old_tag = table.record(id).tag();
+        let tag = self.marked_tag(old_tag);
+        // Even a write of the same tag would copy a page that a forked child shares.
+        if tag != old_tag {
+            table.record_mut(id).set_tag(tag);
+        }
         self.queues.present.insert(at, segment.locator(pos));
     }
 

@@ -53,7 +53,7 @@ pub(super) struct Common {
     /// Whether lookups update the access clock. CLIENT NO-TOUCH turns it off.
     pub(super) touching: Cell<bool>,
     /// Whether a forked child shares the memory, so that updating an access clock would copy its page.
-    pub(super) is_forked: Cell<bool>,
+    pub(super) is_forked: Rc<Cell<bool>>,
     /// `touching` and not `is_forked`, so that a read needs only one test.
     pub(super) touching_on_reads: Cell<bool>,
     /// The classes that `notify-keyspace-events` enables, for events that a database raises by itself.

@@ -68,6 +68,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     }
     store.weigh_objects_by(super::large_values::weigh);
     store.set_clock(Rc::clone(&common.clock));
+    store.set_forked_flag(Rc::clone(&common.is_forked));
     store.set_context(common.modules.borrow().types.as_context());
     common.compression.prepare(&mut store);
     if let Some(tier) = &*common.tier.borrow() {

@@ -334,7 +334,8 @@ impl Keyspace {
     }
 
     /// Sets whether a forked child shares the memory. While it does, reads leave the idle time and LFU counter of keys alone, as
-    /// in Redis. Otherwise reading a few percent of the keys would copy all pages of the table.
+    /// in Redis. Otherwise reading a few percent of the keys would copy all pages of the table. The rebuild of an expiry
+    /// queue waits too.
     pub fn set_forked(&self, is_forked: bool) {
         self.common.is_forked.set(is_forked);
         self.set_touching(self.common.touching.get());

@@ -6,7 +6,7 @@
 //! records stay valid ([`Slab::move_page`]).
 //! Cost: choosing looks at a limited number of pages in a call, so that the work can be done in slices.
 
-use super::{CLASSES, EntryId, LARGE, NO_PAGE, Page, Slab, TIERS, UNIT, cell_bytes};
+use super::{CLASSES, EntryId, LARGE, NO_PAGE, Slab, TIERS};
 use crate::hash::low_u32;
 
 /// A page is emptied only if at most this many eighths of its cells are used. Emptying a fuller page costs more than
@@ -30,12 +30,6 @@ impl Census {
     }
 }
 
-/// The number of cells of a page.
-fn cells_of(page: &Page) -> usize {
-    debug_assert_ne!(page.class, LARGE, "a large record has no cells");
-    usize::from(page.end) * UNIT / cell_bytes(usize::from(page.class))
-}
-
 impl Slab {
     /// Adds the cells of `count` pages, starting at page `first`, to `census`. Returns the next page number, or
     /// `None` after the last page.
@@ -49,7 +43,7 @@ impl Slab {
         for page in self.pages.get(first..end).unwrap_or_default() {
             if page.class != LARGE && page.live > 0 {
                 let class = &mut census.0[usize::from(page.class)];
-                class.all += cells_of(page);
+                class.all += usize::from(page.cells);
                 class.used += usize::from(page.live);
                 debug_assert!(class.used <= class.all, "more records than cells");
             }
@@ -72,7 +66,7 @@ impl Slab {
                 continue;
             }
 
-            let all = cells_of(page);
+            let all = usize::from(page.cells);
             let used = usize::from(page.live);
             let class = &mut census.0[usize::from(page.class)];
             let is_mostly_empty = used * 8 <= all * USED_EIGHTHS_MAX;
@@ -162,7 +156,7 @@ impl Slab {
         let mut moved = 0;
 
         while number < end && moved < bytes {
-            let page = self.pages[number];
+            let page = &self.pages[number];
             let tier = usize::from(page.tier);
             let is_in_chunk = page.class != LARGE && !page.is_on_heap && page.live > 0;
             if is_in_chunk && self.pools[tier].is_leaving(self.addresses[number]) {

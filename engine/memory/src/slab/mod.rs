@@ -1,18 +1,19 @@
 //! The slab allocator for records: pages with cells of equal size.
 //!
-//! A page has 4, 16 or 64 KiB and cells of one size class. The free cells of a page form a linked list in the
-//! cells themselves. A table maps page numbers to addresses. A record id is a page number and an offset in
+//! A page has 4, 16 or 64 KiB and cells of one size class. A bitmap outside the page says which cells
+//! are used. A table maps page numbers to addresses. A record id is a page number and an offset in
 //! units of four bytes. A record that is too large for a size class has its own heap block with its own page
 //! number, so that every id is resolved in the same way. The first records of a slab are on the heap too, each as a
 //! page of one cell, so that a small database does not pay a whole page for each size class.
 //! Invariants: 1. the two lists of a class contain exactly its pages that have both free and used cells: one has
 //! those that a compaction empties, the other one the rest. 2. A page without used cells is freed at once, and
-//! its number is in `free_pages`.
+//! its number is in `free_pages`. 3. Freeing a record writes nothing to its page, which a forked child may share.
 //! Cost: O(1) to allocate, free and resolve a record, except for a new page (O(log chunks)). Size classes:
 //! steps of 4 bytes up to 128, then sixteen steps for each doubling up to 16 KiB.
 
 mod compact;
 mod detach;
+mod used_cells;
 mod walk;
 
 pub(crate) use compact::Census;
@@ -30,6 +31,7 @@ use crate::hash::{index, low_byte, low_u16, low_u32};
 use crate::heap_cells::HeapCells;
 use crate::pages::{ChunkKind, PageSource};
 use crate::templates::Templates;
+use used_cells::UsedCells;
 
 /// Identifies a record. The id is stable until the record is removed, changes its size, or is moved by a
 /// compaction.
@@ -76,7 +78,6 @@ const CLASSES: usize = 32 + 7 * 16;
 pub(crate) const CELL_BYTES_MAX: usize = 16 << 10;
 const LARGE: u8 = u8::MAX;
 const LARGE_ALIGN: usize = 8;
-const NO_CELL: u16 = u16::MAX;
 /// The end of a list of pages. It is 0, so that a default `Page` or `Class` is not linked to any page.
 const NO_PAGE: u32 = 0;
 const TIERS: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
@@ -110,16 +111,16 @@ fn cell_bytes(class: usize) -> usize {
     (17 + step) << (doubling + 3)
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Page {
     class: u8,
     tier: u8,
-    /// The offset of the first free cell in the page, in units of four bytes.
-    free: u16,
-    /// The offsets of the first cell that was never used and of the end of the last cell, in units of four bytes.
-    fresh: u16,
-    end: u16,
+    cells: u16,
+    /// The number of used cells.
     live: u16,
+    /// No cell before this one is free.
+    search_from: u16,
+    used: UsedCells,
     /// Set while a compaction empties this page. It then gets new records only if its size class has no other room.
     is_leaving: bool,
     /// Whether this is a single cell on the heap, in place of a page of its tier.
@@ -142,7 +143,26 @@ impl Page {
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.free == NO_CELL && self.fresh == self.end
+        self.live == self.cells
+    }
+
+    /// Asserts that the bitmap agrees with the counts.
+    fn check(&self) {
+        if self.class == LARGE {
+            return;
+        }
+
+        let used_before = |end: u16| {
+            let is_before = |cell: &usize| *cell < usize::from(end);
+            self.used.iter().take_while(is_before).count()
+        };
+        assert_eq!(self.used.iter().count(), usize::from(self.live));
+        assert_eq!(used_before(self.cells), usize::from(self.live));
+        assert_eq!(
+            used_before(self.search_from),
+            usize::from(self.search_from),
+            "the search skips no free cell"
+        );
     }
 }
 
@@ -177,6 +197,8 @@ pub(crate) struct Slab {
     large_bytes: usize,
     /// The current time in unix milliseconds. The owner of the store keeps it up to date.
     pub(crate) clock: Rc<Cell<u64>>,
+    /// Whether a forked child shares the pages, so that a write to a record copies its page. The owner keeps it up to date.
+    pub(crate) is_forked: Rc<Cell<bool>>,
     /// Data of the store's owner, which `EntryRef::dictionaries` returns.
     pub(crate) dictionaries: Rc<dyn Any>,
     /// Data of the store's owner, which `EntryRef::context` returns.
@@ -200,6 +222,7 @@ impl Slab {
             large_bytes: 0,
             dictionaries: Rc::new(()),
             clock: Rc::default(),
+            is_forked: Rc::default(),
             context: Rc::new(()),
             templates: Templates::default(),
         }
@@ -303,36 +326,25 @@ impl Slab {
         let cell = cell_bytes(class);
         self.live_bytes += cell;
 
-        // Take a freed cell if there is one, and else the next that was never used.
         let page = &mut self.pages[number as usize];
-        let unit = if page.free == NO_CELL {
-            page.fresh += low_u16(cell / UNIT);
-            page.fresh - low_u16(cell / UNIT)
-        } else {
-            page.free
-        };
-        page.live += 1;
+        let taken = page.used.take_first_free(usize::from(page.search_from));
         debug_assert!(
-            unit < page.fresh && page.fresh <= page.end,
+            taken < usize::from(page.cells),
             "a cell lies inside its page"
         );
+        page.live += 1;
+        page.search_from = low_u16(taken + 1);
 
-        // SAFETY: the page exists and the unit lies in it.
-        let at = unsafe { self.addresses[number as usize].add(usize::from(unit) * UNIT) };
-        if page.free != NO_CELL {
-            // SAFETY: a freed cell holds the link to the next one, and cells are aligned to 4.
-            page.free = unsafe { at.cast::<u16>().read() };
-            debug_assert!(
-                page.free == NO_CELL || page.free < page.fresh,
-                "a free cell was written to"
-            );
-        }
+        let offset = taken * cell;
+        // SAFETY: the page exists, and it was not full, so its first free cell lies in it.
+        let at = unsafe { self.addresses[number as usize].add(offset) };
 
         // The list of a size class has only pages with a free cell.
         if page.is_full() {
+            page.search_from = page.cells;
             self.unlink(number);
         }
-        (EntryId::new(number, unit), at)
+        (EntryId::new(number, low_u16(offset / UNIT)), at)
     }
 
     /// Frees the record `id`.
@@ -350,24 +362,17 @@ impl Slab {
         }
 
         let was_full = page.is_full();
+        let cell = cell_bytes(usize::from(page.class));
         debug_assert!(
-            id.unit() < usize::from(page.fresh)
-                && (id.unit() * UNIT).is_multiple_of(cell_bytes(usize::from(page.class))),
+            (id.unit() * UNIT).is_multiple_of(cell),
             "the id is that of a cell"
         );
-        debug_assert_ne!(
-            id.unit(),
-            usize::from(page.free),
-            "the record was freed before"
-        );
-
-        // SAFETY: the cell is inside its page.
-        let cell = unsafe { self.addresses[id.page()].add(id.unit() * UNIT) };
-        // SAFETY: the cell is live, so it is ours to write; cells are aligned to 4.
-        unsafe { cell.cast::<u16>().write(page.free) }
-        page.free = low_u16(id.unit());
+        // A division of 16 bits is much faster than one of 64 bits on older CPUs.
+        let freed = low_u16(id.unit()) / low_u16(cell / UNIT);
+        page.used.free(usize::from(freed));
+        page.search_from = page.search_from.min(freed);
         page.live -= 1;
-        self.live_bytes -= cell_bytes(usize::from(page.class));
+        self.live_bytes -= cell;
 
         // The list of a size class has only pages with a free cell, and an empty page is released.
         let number = low_u32(id.page() as u64);
@@ -382,8 +387,9 @@ impl Slab {
         }
     }
 
-    /// The head of the list to which `page` belongs.
-    fn first_of(&mut self, page: Page) -> &mut u32 {
+    /// The head of the list to which the page `number` belongs.
+    fn first_of(&mut self, number: u32) -> &mut u32 {
+        let page = &self.pages[number as usize];
         let class = &mut self.classes[usize::from(page.class)];
         if page.is_leaving {
             &mut class.leaving
@@ -393,9 +399,11 @@ impl Slab {
     }
 
     fn link(&mut self, number: u32) {
-        let page = self.pages[number as usize];
-        debug_assert!(!page.is_full(), "a listed page has a free cell");
-        let next = std::mem::replace(self.first_of(page), number);
+        debug_assert!(
+            !self.pages[number as usize].is_full(),
+            "a listed page has a free cell"
+        );
+        let next = std::mem::replace(self.first_of(number), number);
         if next != NO_PAGE {
             self.pages[next as usize].previous = number;
         }
@@ -405,18 +413,18 @@ impl Slab {
     }
 
     fn unlink(&mut self, number: u32) {
-        let page = self.pages[number as usize];
-        if page.previous == NO_PAGE {
-            let first = self.first_of(page);
+        let Page { previous, next, .. } = self.pages[number as usize];
+        if previous == NO_PAGE {
+            let first = self.first_of(number);
             debug_assert_eq!(*first, number, "the page is in the list of its class");
-            *first = page.next;
+            *first = next;
         } else {
-            self.pages[page.previous as usize].next = page.next;
+            self.pages[previous as usize].next = next;
         }
-        if page.next != NO_PAGE {
-            let next = &mut self.pages[page.next as usize];
+        if next != NO_PAGE {
+            let next = &mut self.pages[next as usize];
             debug_assert_eq!(next.previous, number, "lists are linked both ways");
-            next.previous = page.previous;
+            next.previous = previous;
         }
     }
 
@@ -440,11 +448,11 @@ impl Slab {
         let mut page = Page {
             class: low_byte(class as u64),
             tier: low_byte(tier as u64),
-            free: NO_CELL,
             is_on_heap: self.chunk_bytes() == 0 && self.heap.count() < HEAP_CELLS_MAX,
             ..Page::default()
         };
-        page.end = low_u16(page.bytes() / cell * cell / UNIT);
+        page.cells = low_u16(page.bytes() / cell);
+        page.used = UsedCells::new(usize::from(page.cells));
 
         let address = if page.is_on_heap {
             self.heap.allocate(cell)
@@ -457,7 +465,7 @@ impl Slab {
     }
 
     fn close_page(&mut self, number: u32) {
-        let page = self.pages[number as usize];
+        let page = std::mem::take(&mut self.pages[number as usize]);
         debug_assert_eq!(page.live, 0, "a freed page has no records");
         let address = std::mem::replace(&mut self.addresses[number as usize], NonNull::dangling());
         self.free_pages.push(number);
@@ -493,7 +501,7 @@ impl Slab {
         if self.pages.is_empty() {
             // No page has the number 0, so that no record id is 0.
             self.addresses.push(NonNull::dangling());
-            self.pages.push(page);
+            self.pages.push(Page::default());
         }
 
         assert!(
@@ -523,7 +531,6 @@ impl Slab {
         self.live_bytes += block_bytes;
         let page = Page {
             class: LARGE,
-            free: NO_CELL,
             live: 1,
             block_bytes,
             ..Page::default()
@@ -623,7 +630,7 @@ impl Slab {
             if is_free {
                 continue;
             }
-            self.check_free_cells(number);
+            page.check();
             let cells = usize::from(page.live);
             live += cells;
             bytes += match page.class {

@@ -1,106 +1,28 @@
 //! Iterates over all records of a slab in memory order.
 //!
-//! Pages are visited by number, and the cells of a page by address. To find out which cells are free, the iteration
-//! first copies the free list of a page into a bitmap. Large records come last. The order does not depend on the
+//! Pages are visited by number, and the cells of a page by address. Large records come last. The order does not depend on the
 //! addresses of the pages.
-//! Cost: memory is read forwards and prefetched, so that there are few cache misses. A page with free cells costs
-//! one more pass over its free list.
+//! Cost: memory is read forwards and prefetched, so that there are few cache misses.
 
 use std::ptr::NonNull;
 
-use super::{EntryId, LARGE, NO_CELL, Page, Slab, TIERS, UNIT, cell_bytes};
+use super::{EntryId, LARGE, Page, Slab, UNIT, cell_bytes};
 use crate::hash::{low_u16, low_u32};
 use crate::pages::PageSource;
 use crate::prefetch::line;
 
 /// How far ahead of the present record memory is prefetched, in bytes.
 const AHEAD: usize = 512;
-const WORDS: usize = TIERS[2] / UNIT / 64;
-
-/// A bitmap of the free cells of a page: one bit for every four bytes, set if a free cell begins there.
-#[derive(Debug)]
-struct Freed {
-    bits: [u64; WORDS],
-    is_clear: bool,
-}
-
-impl Freed {
-    fn new() -> Self {
-        Self {
-            bits: [0; WORDS],
-            is_clear: true,
-        }
-    }
-
-    #[inline]
-    fn contains(&self, unit: u16) -> bool {
-        let unit = usize::from(unit);
-        self.bits[unit / 64] >> (unit % 64) & 1 == 1
-    }
-
-    /// Reads the free list of `page`, whose address is `base`.
-    ///
-    /// # Safety
-    ///
-    /// The page belongs to a slab, and is not written meanwhile.
-    unsafe fn fill(&mut self, page: &Page, base: NonNull<u8>) {
-        if !self.is_clear {
-            self.bits.fill(0);
-        }
-        self.is_clear = page.free == NO_CELL;
-        let mut unit = page.free;
-        while unit != NO_CELL {
-            debug_assert!(unit < page.fresh, "a free cell was used before");
-            let at = usize::from(unit);
-            self.bits[at / 64] |= 1 << (at % 64);
-            // SAFETY: units of a page's list lie inside the page.
-            let cell = unsafe { base.add(at * UNIT) };
-            // SAFETY: a freed cell holds the link to the next one, and cells are aligned to 4.
-            unit = unsafe { cell.cast::<u16>().read() };
-        }
-    }
-}
 
 impl Slab {
-    /// Asserts that each cell of this page is used, free, or was never used.
-    pub(super) fn check_free_cells(&self, number: usize) {
-        let page = &self.pages[number];
-        let base = self.addresses[number];
-        if page.class == LARGE {
-            return;
-        }
-
-        let cells = usize::from(page.fresh) * UNIT / cell_bytes(usize::from(page.class));
-        let mut free = 0;
-        let mut unit = page.free;
-        while unit != NO_CELL {
-            free += 1;
-            assert!(
-                unit < page.fresh && free <= cells,
-                "the list of free cells is damaged"
-            );
-            // SAFETY: the unit lies inside the page.
-            let cell = unsafe { base.add(usize::from(unit) * UNIT) };
-            // SAFETY: a freed cell holds the link to the next one, and cells are aligned to 4.
-            unit = unsafe { cell.cast::<u16>().read() };
-        }
-
-        assert_eq!(
-            free + usize::from(page.live),
-            cells,
-            "each cell is used or free"
-        );
-    }
-
     /// Calls `visit` with the id and address of every record. Stops at the first error.
     pub(crate) fn each<E>(
         &self,
         visit: &mut impl FnMut(EntryId, NonNull<u8>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut freed = Freed::new();
         for number in self.small_pages() {
             // SAFETY: the number is that of a page with cells.
-            unsafe { self.each_in_page(number, &mut freed, visit)? }
+            unsafe { self.each_in_page(number, visit)? }
         }
         for number in self.large_pages() {
             visit(EntryId::new(number, 0), self.addresses[number as usize])?;
@@ -118,10 +40,9 @@ impl Slab {
         source: &dyn PageSource,
         visit: &mut impl FnMut(EntryId, NonNull<u8>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut freed = Freed::new();
         for number in self.small_pages() {
             // SAFETY: the number is that of a page with cells.
-            unsafe { self.each_in_page(number, &mut freed, visit)? }
+            unsafe { self.each_in_page(number, visit)? }
             let bytes = self.pages[number as usize].bytes();
             // SAFETY: the slab's page is memory of its source or the heap, and all its records were visited.
             unsafe { source.discard(self.addresses[number as usize], bytes) }
@@ -164,7 +85,6 @@ impl Slab {
     unsafe fn each_in_page<E>(
         &self,
         number: u32,
-        freed: &mut Freed,
         visit: &mut impl FnMut(EntryId, NonNull<u8>) -> Result<(), E>,
     ) -> Result<(), E> {
         let page = &self.pages[number as usize];
@@ -173,26 +93,17 @@ impl Slab {
         let following = self.addresses.get(number as usize + 1);
         let following = following.map_or(base, |next| *next).as_ptr();
 
-        // SAFETY: the page is one of this slab, which is borrowed.
-        unsafe { freed.fill(page, base) }
         let cell = cell_bytes(usize::from(page.class));
-        let step = low_u16(cell / UNIT);
-        let used = usize::from(page.fresh) * UNIT;
-
-        let mut unit = 0;
-        while unit < page.fresh {
-            let offset = usize::from(unit) * UNIT;
-            line(match (offset + AHEAD).checked_sub(used) {
+        let end = usize::from(page.cells) * cell;
+        page.used.iter().try_for_each(|used| {
+            let offset = used * cell;
+            line(match (offset + AHEAD).checked_sub(end) {
                 None => base.as_ptr().wrapping_add(offset + AHEAD),
                 Some(beyond) => following.wrapping_add(beyond),
             });
-            if !freed.contains(unit) {
-                // SAFETY: cells that were handed out lie inside the page.
-                let at = unsafe { base.add(offset) };
-                visit(EntryId::new(number, unit), at)?;
-            }
-            unit += step;
-        }
-        Ok(())
+            // SAFETY: used cells lie inside the page.
+            let at = unsafe { base.add(offset) };
+            visit(EntryId::new(number, low_u16(offset / UNIT)), at)
+        })
     }
 }

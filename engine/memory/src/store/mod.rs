@@ -74,6 +74,12 @@ impl<T> Store<T> {
         self.table.slab.clock = clock;
     }
 
+    /// Sets the flag that says whether a forked child shares the memory. While it does, the store postpones work that would
+    /// write to records which do not change.
+    pub fn set_forked_flag(&mut self, is_forked: Rc<Cell<bool>>) {
+        self.table.slab.is_forked = is_forked;
+    }
+
     /// Sets the data that [`EntryRef::context`] returns for all entries.
     pub fn set_context(&mut self, context: Rc<dyn Any>) {
         self.table.slab.context = context;

@@ -5,6 +5,7 @@ mod capture;
 mod cold;
 mod compact;
 mod expire_times;
+mod forked;
 mod garbage;
 mod groups;
 mod inner_expire_times;
