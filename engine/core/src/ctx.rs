@@ -47,35 +47,60 @@ pub type ServerHandler = for<'c, 'a> fn(&mut ServerCtx<'c>, &Args<'a>) -> Outcom
 /// The declaration of a server command.
 pub type ServerSpec = Spec<ServerHandler>;
 
-/// The features of the server, which data commands see only as a [`Server`].
-pub struct Subsystems<'a> {
-    pub(crate) clients: &'a mut Clients,
-    pub(crate) pubsub: &'a mut Pubsub,
-    pub(crate) tracking: &'a mut Tracking,
-    pub(crate) scripts: &'a mut Scripts,
+/// Declares [`Subsystems`] with a reference to each of these fields of `ServerState`, and the two ways to borrow them.
+macro_rules! subsystems {
+    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
+        /// The features of the server, which data commands see only as a [`Server`].
+        pub struct Subsystems<'a> {
+            $($(#[$doc])* pub(crate) $name: &'a mut $type,)*
+            /// Pub/sub and MONITOR messages for the connection that runs the command. They are sent after its reply, or after
+            /// the whole reply of EXEC.
+            pub(crate) own_messages: ReplyBuf,
+        }
+
+        impl Subsystems<'_> {
+            /// The same features, for a nested command.
+            #[inline(always)]
+            fn reborrow(&mut self) -> Subsystems<'_> {
+                Subsystems { $($name: self.$name,)* own_messages: ReplyBuf::new() }
+            }
+        }
+
+        /// Borrows the features of a `ServerState`. A function would borrow its other fields too, which a context also needs.
+        macro_rules! subsystems_of {
+            ($server:ident) => {
+                Subsystems { $($name: &mut $server.$name,)* own_messages: ReplyBuf::new() }
+            };
+        }
+        pub(crate) use subsystems_of;
+    };
+}
+
+subsystems! {
+    clients: Clients,
+    pubsub: Pubsub,
+    tracking: Tracking,
+    scripts: Scripts,
     /// `None` if this server is not a node of a cluster.
-    pub(crate) cluster: &'a mut Option<Box<ClusterBus>>,
-    pub(crate) migrations: &'a mut SlotMigrations,
-    pub(crate) stats: &'a mut Stats,
-    pub(crate) identity: &'a ProcessInfo,
+    cluster: Option<Box<ClusterBus>>,
+    migrations: SlotMigrations,
+    stats: Stats,
+    identity: ProcessInfo,
     /// The backends that `backend-parameters` can name.
-    pub(crate) tunables: &'a Vec<Tunable>,
+    tunables: Vec<Tunable>,
     /// The actions that the dispatcher performs after the handler has returned.
-    pub(crate) effects: &'a mut Effects,
-    pub(crate) persistence: &'a mut PersistenceState,
-    pub(crate) replication: &'a mut Replication,
-    pub(crate) blocked: &'a mut Blocked,
-    pub(crate) shutdown: &'a mut Shutdown,
-    pub(crate) cron: &'a mut Cron,
-    pub(crate) dormant_steps: &'a mut DormantSteps,
-    pub(crate) migrate: &'a mut RequestedMigration,
+    effects: Effects,
+    persistence: PersistenceState,
+    replication: Replication,
+    blocked: Blocked,
+    shutdown: Shutdown,
+    cron: Cron,
+    dormant_steps: DormantSteps,
+    migrate: RequestedMigration,
     /// The connections that the engine has opened to other servers.
-    pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
+    outbound: OutboundConnections<Outgoing>,
     /// The actions that the event loop is asked to carry out.
-    pub(crate) out: &'a mut Outbox,
-    /// Pub/sub and MONITOR messages for the connection that runs the command. They are sent after its reply, or after the
-    /// whole reply of EXEC.
-    pub(crate) own_messages: ReplyBuf,
+    out: Outbox,
 }
 
 impl std::fmt::Debug for Subsystems<'_> {
@@ -132,7 +157,6 @@ pub(crate) fn nested<'b>(
     db: DbIndex,
     reply: Reply<'b>,
 ) -> ServerCtx<'b> {
-    let server = &mut ctx.server;
     Ctx {
         reply,
         conn,
@@ -150,28 +174,7 @@ pub(crate) fn nested<'b>(
         command: ctx.command,
         clock_ns: ctx.clock_ns,
         measured_ns: ctx.measured_ns,
-        server: Subsystems {
-            clients: server.clients,
-            pubsub: server.pubsub,
-            tracking: server.tracking,
-            scripts: server.scripts,
-            cluster: server.cluster,
-            migrations: server.migrations,
-            stats: server.stats,
-            identity: server.identity,
-            tunables: server.tunables,
-            effects: server.effects,
-            persistence: server.persistence,
-            replication: server.replication,
-            blocked: server.blocked,
-            shutdown: server.shutdown,
-            cron: server.cron,
-            dormant_steps: server.dormant_steps,
-            migrate: server.migrate,
-            outbound: server.outbound,
-            out: server.out,
-            own_messages: ReplyBuf::new(),
-        },
+        server: ctx.server.reborrow(),
     }
 }
 

@@ -313,7 +313,7 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         changes.revert(ctx.config);
         return Err(refused(SetError::refused(name, why)));
     }
-    let (tunables, policies) = (ctx.server.tunables, ctx.keyspace.available_policies());
+    let (tunables, policies) = (&*ctx.server.tunables, ctx.keyspace.available_policies());
     if let Err(Unsupported {
         directive: name,
         reason,

@@ -13,7 +13,7 @@ use crate::blocking::Blocked;
 use crate::client::{Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, set_write_pause};
 use crate::cluster::{FanoutQueue, SlotMigrations};
 use crate::cron::Cron;
-use crate::ctx::{ServerCtx, Subsystems};
+use crate::ctx::{ServerCtx, Subsystems, subsystems_of};
 use crate::dispatch::{Dispatcher, Effects};
 use crate::evict::Eviction;
 use crate::migrate::RequestedMigration;
@@ -290,28 +290,7 @@ impl ServerState {
                 first_key_hash: None,
                 clock_ns: self.clock_ns,
                 measured_ns,
-                server: Subsystems {
-                    clients: &mut self.clients,
-                    pubsub: &mut self.pubsub,
-                    tracking: &mut self.tracking,
-                    scripts: &mut self.scripts,
-                    cluster: &mut self.cluster,
-                    migrations: &mut self.migrations,
-                    stats: &mut self.stats,
-                    identity: &self.identity,
-                    tunables: &self.tunables,
-                    effects: &mut self.effects,
-                    persistence: &mut self.persistence,
-                    replication: &mut self.replication,
-                    blocked: &mut self.blocked,
-                    shutdown: &mut self.shutdown,
-                    cron: &mut self.cron,
-                    dormant_steps: &mut self.dormant_steps,
-                    migrate: &mut self.migrate,
-                    outbound: &mut self.outbound,
-                    out: &mut self.out,
-                    own_messages: ReplyBuf::new(),
-                },
+                server: subsystems_of!(self),
             },
             eviction: &mut self.eviction,
             fetching: &mut self.fetching,

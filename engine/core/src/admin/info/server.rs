@@ -13,7 +13,7 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.server.stats;
     let network = &ctx.config.network;
-    let identity = ctx.server.identity;
+    let identity = &*ctx.server.identity;
     let uptime = ctx.now.monotonic.minus(stats.started().monotonic).as_secs();
 
     out.export_label("redis_version", ctx.config.process.redis_version);
