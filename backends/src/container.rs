@@ -9,6 +9,10 @@ use std::path::{Path, PathBuf};
 
 /// A limit above this means "no limit": cgroup version 1 shows a huge number for that.
 const UNLIMITED_BYTES: u64 = 1 << 60;
+/// The kernel could drop the pages of the program too, but a server that has fewer than this reads its code from the disk all the time.
+const CODE_BYTES: u64 = 6 << 20;
+/// The code counts for at most the limit divided by this.
+const CODE_SHARE: u64 = 16;
 
 /// The cgroup limits of this process. A field is `None` if there is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +21,10 @@ pub struct Allowance {
     pub memory_bytes: Option<u64>,
     /// Whether the kernel only slows the processes down at that limit, because it is `memory.high`.
     pub is_memory_throttled: bool,
+    /// Whether the kernel can move memory beyond that limit to swap space.
+    pub may_swap: bool,
+    /// Whether the kernel kills all processes of the group if it kills one, as under Kubernetes.
+    pub is_killed_whole: bool,
     /// CPU time in percent of one core; 150 is one core and a half.
     pub cpu_percent: Option<u64>,
 }
@@ -53,8 +61,15 @@ impl Allowance {
         let by_time = least(unified, cpu_max).or_else(|| least(cpu, cpu_quota));
         let by_number = cores.map(|cores| cores * 100);
         let version_2 = least(unified, memory_max_or_high);
+        let memory_bytes = version_2.or_else(|| least(memory, memory_limit));
+
+        let has_swap = number_after(&text("proc/meminfo"), "SwapTotal:").is_some_and(|kib| kib > 0);
+        let forbids_swap = least(unified, swap_max) == Some(0)
+            || least(memory, memory_and_swap_limit).is_some_and(|both| Some(both) <= memory_bytes);
         Self {
-            memory_bytes: version_2.or_else(|| least(memory, memory_limit)),
+            memory_bytes,
+            may_swap: has_swap && !forbids_swap,
+            is_killed_whole: least(unified, group_kill).is_some(),
             is_memory_throttled: version_2 != least(unified, memory_max),
             cpu_percent: by_time.into_iter().chain(by_number).min(),
         }
@@ -65,49 +80,121 @@ impl Allowance {
 /// the limits of its cgroups and of its address space leave.
 #[must_use]
 pub fn free_memory_bytes() -> u64 {
-    let free = [free_below(Path::new("/")), process::address_space_limit()];
+    let free = [
+        UnusedMemory::of_this_process().bytes(),
+        process::address_space_limit(),
+    ];
     let free = free.into_iter().flatten().min();
     free.unwrap_or_else(process::total_memory_bytes)
 }
 
-/// The free memory in bytes: the lowest of the machine's available memory and of what the cgroups
-/// have left. It reads the kernel's files below `root`.
-fn free_below(root: &Path) -> Option<u64> {
-    let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let groups = text("proc/self/cgroup");
-    let mounts = text("proc/self/mountinfo");
-    let version_2 = folders(root, &groups, &mounts, Hierarchy::Unified);
-    let version_1 = folders(root, &groups, &mounts, Hierarchy::Of("memory"));
-
-    let free = [
-        number_after(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
-        free_in_groups(&version_2, memory_max_or_high, "memory.current", ""),
-        free_in_groups(&version_1, memory_limit, "memory.usage_in_bytes", "total_"),
-    ];
-    free.into_iter().flatten().min()
+/// The resident set size of this process, which may use `limit` bytes, without the mapped pages that it can do without.
+pub(crate) fn needed_resident_bytes(limit: u64) -> u64 {
+    let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm
+        .split(' ')
+        .nth(2)
+        .and_then(|it| it.parse::<u64>().ok());
+    let mapped = pages.unwrap_or(0) * process::page_bytes() as u64;
+    process::resident_bytes().saturating_sub(mapped - running_code(mapped, limit))
 }
 
-/// The fewest bytes that any of these control groups has left below its `limit`. The file `usage` has all bytes in use, also
-/// those of sockets, page tables and a tmpfs. The lines of `memory.stat` that cover child groups begin with `prefix`.
-fn free_in_groups(
-    folders: &[PathBuf],
-    limit: fn(&Path) -> Option<u64>,
-    usage: &str,
-    prefix: &str,
-) -> Option<u64> {
-    let free = folders.iter().filter_map(|folder| {
-        let limit = limit(folder)?;
+/// How many of the `mapped` bytes of files are no cache, because they hold code that runs.
+fn running_code(mapped: u64, limit: u64) -> u64 {
+    mapped.min(CODE_BYTES).min(limit / CODE_SHARE)
+}
 
-        // The page cache does not count as used, because the kernel can reclaim it.
-        let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
-        let cached: u64 = ["active_file ", "inactive_file "]
+/// How many processes the kernel has killed on this machine for lack of memory.
+pub(crate) fn oom_kills() -> Option<u64> {
+    number_after(&fs::read_to_string("/proc/vmstat").ok()?, "oom_kill ")
+}
+
+/// Reads from the kernel's files how much memory this process can still take.
+#[derive(Clone, Debug)]
+pub(crate) struct UnusedMemory {
+    root: PathBuf,
+    /// The lines of `mountinfo` about cgroups. That file takes longer to read than all others.
+    mounts: String,
+}
+
+impl UnusedMemory {
+    pub(crate) fn of_this_process() -> Self {
+        Self::below(Path::new("/"))
+    }
+
+    fn below(root: &Path) -> Self {
+        let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
+        let lines = mounts.split_inclusive('\n');
+        Self {
+            root: root.to_path_buf(),
+            mounts: lines.filter(|line| line.contains(" - cgroup")).collect(),
+        }
+    }
+
+    /// The lowest of the machine's available memory and of what the cgroups have left.
+    pub(crate) fn bytes(&self) -> Option<u64> {
+        let text = |path: &str| fs::read_to_string(self.root.join(path)).unwrap_or_default();
+        let groups = text("proc/self/cgroup");
+        let folders = |hierarchy| folders(&self.root, &groups, &self.mounts, hierarchy);
+
+        let of_machine = number_after(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10);
+        let version_2 = folders(Hierarchy::Unified);
+        let version_2 = version_2
             .iter()
-            .filter_map(|name| number_after(&stat, &format!("{prefix}{name}")))
-            .sum();
-        let used = number_in(&folder.join(usage))?.saturating_sub(cached);
-        Some(limit.saturating_sub(used))
-    });
-    free.min()
+            .filter_map(|folder| unused_in_version_2(folder));
+        // A group of version 1 shows the limits of its parents, so those above an unlimited one have none either.
+        let version_1 = folders(Hierarchy::Of("memory"));
+        let version_1 = version_1
+            .iter()
+            .filter(|folder| folder.is_dir())
+            .map_while(|folder| unused_in_version_1(folder));
+        version_2.chain(version_1).chain(of_machine).min()
+    }
+}
+
+/// What a group of version 2 has left. Its usage includes sockets, page tables, a tmpfs, and caches that the kernel would drop.
+fn unused_in_version_2(folder: &Path) -> Option<u64> {
+    let limit = memory_max_or_high(folder)?;
+    let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+    let caches = sum_of(
+        &stat,
+        &["active_file ", "inactive_file ", "slab_reclaimable "],
+    );
+
+    let code = running_code(sum_of(&stat, &["file_mapped "]), limit);
+    let used = usage_in(&folder.join("memory.current")).saturating_sub(caches) + code;
+    Some(limit.saturating_sub(used))
+}
+
+/// The same for version 1, which does not say how much of the kernel's own memory is a cache, as of file names.
+fn unused_in_version_1(folder: &Path) -> Option<u64> {
+    /// The kernel needs about this much for stacks, pipes and rings,
+    const KERNEL_BYTES: u64 = 2 << 20;
+    /// and the limit divided by this for the page tables of a server and its child.
+    const PAGE_TABLE_SHARE: u64 = 256;
+
+    let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+    let limit = memory_limit_with(folder, &stat)?;
+    let of_kernel = number_in(&folder.join("memory.kmem.usage_in_bytes")).unwrap_or(0);
+    let caches = sum_of(&stat, &["total_active_file ", "total_inactive_file "])
+        + of_kernel.saturating_sub(KERNEL_BYTES + limit / PAGE_TABLE_SHARE);
+
+    let code = running_code(sum_of(&stat, &["total_mapped_file "]), limit);
+    let used = usage_in(&folder.join("memory.usage_in_bytes")).saturating_sub(caches) + code;
+    Some(limit.saturating_sub(used))
+}
+
+/// The usage in `file`. A sandbox may show only the limit of a group, which then has at least this process.
+fn usage_in(file: &Path) -> u64 {
+    number_in(file).unwrap_or_else(process::resident_bytes)
+}
+
+/// The sum of the lines of `stat` that begin with these `names`.
+fn sum_of(stat: &str, names: &[&str]) -> u64 {
+    names
+        .iter()
+        .filter_map(|name| number_after(stat, name))
+        .sum()
 }
 
 /// The number in the line of `text` that begins with `name`.
@@ -174,12 +261,31 @@ fn memory_max_or_high(folder: &Path) -> Option<u64> {
 /// The memory limit under cgroup version 1. `memory.stat` also has that of the parent groups, which a container cannot see.
 fn memory_limit(folder: &Path) -> Option<u64> {
     let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+    memory_limit_with(folder, &stat)
+}
+
+fn memory_limit_with(folder: &Path, stat: &str) -> Option<u64> {
     let limits = [
         number_in(&folder.join("memory.limit_in_bytes")),
-        number_after(&stat, "hierarchical_memory_limit "),
+        number_after(stat, "hierarchical_memory_limit "),
     ];
     let lowest = limits.into_iter().flatten().min();
     lowest.filter(|bytes| *bytes < UNLIMITED_BYTES)
+}
+
+/// `Some` if a group of version 2 is killed as a whole.
+fn group_kill(folder: &Path) -> Option<u64> {
+    number_in(&folder.join("memory.oom.group")).filter(|is_on| *is_on == 1)
+}
+
+/// The limit of swap space under cgroup version 2.
+fn swap_max(folder: &Path) -> Option<u64> {
+    number_in(&folder.join("memory.swap.max"))
+}
+
+/// The limit of memory and swap space together under cgroup version 1.
+fn memory_and_swap_limit(folder: &Path) -> Option<u64> {
+    number_in(&folder.join("memory.memsw.limit_in_bytes"))
 }
 
 /// The CPU limit under cgroup version 2. The file has `QUOTA PERIOD`, or `max PERIOD`.
@@ -284,7 +390,45 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.usage_in_bytes", "400\n"),
         ]);
         assert_eq!(kernel.allowance(None), (Some(1000), None));
-        assert_eq!(free_below(kernel.0.path()), Some(700));
+        assert_eq!(UnusedMemory::below(kernel.0.path()).bytes(), Some(700));
+    }
+
+    #[test]
+    fn version_1_counts_kernel_memory_only_as_far_as_a_server_needs_it() {
+        const MB: u64 = 1 << 20;
+        let mounts = "36 32 0:33 / /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
+
+        for (of_kernel, unused) in [(1, 155), (3, 153), (150, 153)] {
+            let [limit, usage, of_kernel] =
+                [256, 100 + of_kernel, of_kernel].map(|megabytes| (megabytes * MB).to_string());
+            let kernel = Kernel::with(&[
+                ("proc/self/cgroup", "4:memory:/\n"),
+                ("proc/self/mountinfo", mounts),
+                ("sys/fs/cgroup/memory/memory.limit_in_bytes", &limit),
+                ("sys/fs/cgroup/memory/memory.usage_in_bytes", &usage),
+                (
+                    "sys/fs/cgroup/memory/memory.kmem.usage_in_bytes",
+                    &of_kernel,
+                ),
+            ]);
+            let bytes = UnusedMemory::below(kernel.0.path()).bytes();
+            assert_eq!(bytes, Some(unused * MB));
+        }
+    }
+
+    #[test]
+    fn a_group_may_swap_if_the_machine_has_swap_space_that_it_may_use() {
+        for (total, max, may_swap) in [(0, "max", false), (9, "0", false), (9, "max", true)] {
+            let kernel = Kernel::with(&[
+                ("proc/self/cgroup", "0::/\n"),
+                ("proc/self/mountinfo", MOUNT_2),
+                ("proc/meminfo", &format!("SwapTotal: {total} kB\n")),
+                ("sys/fs/cgroup/memory.max", "1000"),
+                ("sys/fs/cgroup/memory.swap.max", max),
+            ]);
+            let read = Allowance::read(kernel.0.path(), None);
+            assert_eq!(read.may_swap, may_swap, "{total} kB and {max}");
+        }
     }
 
     #[test]
@@ -336,10 +480,10 @@ mod tests {
                 ("sys/fs/cgroup/memory.current", "900\n"),
                 (
                     "sys/fs/cgroup/memory.stat",
-                    "anon 600\ninactive_file 150\nactive_file 50\n",
+                    "anon 600\ninactive_file 100\nactive_file 50\nslab_reclaimable 70\nfile_mapped 20\n",
                 ),
             ]);
-            free_below(kernel.0.path())
+            UnusedMemory::below(kernel.0.path()).bytes()
         };
         assert_eq!([free("max\n"), free("1000\n")], [Some(2048), Some(300)]);
     }

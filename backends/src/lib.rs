@@ -29,6 +29,7 @@ pub mod debug_children;
 pub mod disk;
 pub mod eviction;
 pub mod lazyfree;
+pub mod memory_gauge;
 pub mod persistence;
 pub mod poller;
 pub mod replication;

@@ -21,6 +21,7 @@ use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::ChosenDisk;
 use dovetail_backends::lazyfree::Lazyfree;
+use dovetail_backends::memory_gauge::MemoryGauge;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::memory::MappedPages;
@@ -125,7 +126,8 @@ impl Assembly {
             listeners: Rc::clone(&event_loop.host.listeners),
             pages: Rc::new(MappedPages::new()),
             account: alloc::Account::current(),
-            memory_sample: None,
+            memory_report: None,
+            gauge: MemoryGauge::of_this_process(),
             stop_source,
             config_file: settings.config_file,
             applied: config.clone(),

@@ -16,6 +16,7 @@ use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::disk_call;
 use dovetail_backends::lazyfree::Lazyfree;
+use dovetail_backends::memory_gauge::MemoryGauge;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::{PollerEntry, choose};
 use dovetail_backends::resolver::{Answer, Resolver, resolve_with_system};
@@ -32,7 +33,8 @@ use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{
     AllocatorHost, AllocatorRequest, AllocatorValue, BusyNotice, ChildEnd, ChildProgress,
     ConfigHost, DebugFork, DebugOutput, ForkHost, Heap, HostError, Job, LogHost, Lookup,
-    NetworkHost, Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
+    MemorySample, NetworkHost, Output, ProcessHost, ProcessStats, ProgressReporter, StopSignal,
+    TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
 use dovetail_seam::poller::Switchable as _;
@@ -63,8 +65,9 @@ pub(crate) struct ServerHost {
     pub(crate) pages: Rc<MappedPages>,
     /// Counts the memory of the engine and its threads.
     pub(crate) account: Account,
-    /// The last result of `recent_memory_sample`.
-    pub(crate) memory_sample: Option<MemorySample>,
+    /// The last result of `recent_memory_report`.
+    pub(crate) memory_report: Option<MemoryReport>,
+    pub(crate) gauge: MemoryGauge,
     pub(crate) stop_source: StopSource,
     /// Absolute path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
@@ -94,7 +97,7 @@ pub(crate) struct ServerHost {
 
 /// What the allocator and the kernel have reported about memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MemorySample {
+pub(crate) struct MemoryReport {
     allocator: alloc::Figures,
     used_bytes: u64,
     resident_bytes: u64,
@@ -104,21 +107,21 @@ pub(crate) struct MemorySample {
 }
 
 impl ServerHost {
-    /// Taking a sample costs more than the rest of INFO MEMORY, so a burst of requests shares one.
-    fn recent_memory_sample(&mut self) -> MemorySample {
+    /// Taking a report costs more than the rest of INFO MEMORY, so a burst of requests shares one.
+    fn recent_memory_report(&mut self) -> MemoryReport {
         const AGE_MAX: Micros = Micros::from_millis(10);
-        // Large writes can fill the rest of a small container within that time.
+        // A client that has written much expects to see it.
         const GROWTH_MAX: u64 = 1 << 20;
 
         let now = clock::monotonic();
         let used_bytes = self.used_memory();
-        if let Some(sample) = self.memory_sample
+        if let Some(sample) = self.memory_report
             && now.minus(sample.taken_at) < AGE_MAX
             && used_bytes < sample.used_bytes + GROWTH_MAX
         {
             return sample;
         }
-        *self.memory_sample.insert(MemorySample {
+        *self.memory_report.insert(MemoryReport {
             allocator: alloc::figures(),
             used_bytes,
             resident_bytes: system::resident_bytes(),
@@ -271,7 +274,7 @@ impl ProcessHost for ServerHost {
 
     fn process_stats(&mut self) -> ProcessStats {
         let pages = self.pages.bytes();
-        let sample = self.recent_memory_sample();
+        let sample = self.recent_memory_report();
         let figures = sample.allocator;
         let with_pages = |bytes: usize| u64::try_from(bytes + pages).unwrap_or(u64::MAX);
         ProcessStats {
@@ -292,12 +295,9 @@ impl ProcessHost for ServerHost {
         }
     }
 
-    fn available_memory(&mut self) -> u64 {
-        self.resources.memory_bytes()
-    }
-
-    fn unused_memory(&mut self) -> Option<u64> {
-        Some(dovetail_backends::container::free_memory_bytes())
+    fn memory_sample(&mut self) -> MemorySample {
+        let allocated = self.used_memory();
+        self.gauge.sample(self.resources.memory_bytes(), allocated)
     }
 
     fn cpus(&self) -> u32 {
@@ -410,7 +410,8 @@ impl AllocatorHost for ServerHost {
 
     fn purge_memory(&mut self) {
         alloc::purge();
-        self.memory_sample = None;
+        self.memory_report = None;
+        self.gauge.forget();
     }
 
     fn set_decoding(&mut self, is_decoding: bool) {
@@ -445,9 +446,10 @@ impl AllocatorHost for ServerHost {
 impl ForkHost for ServerHost {
     fn fork(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
         let score = self.oom_score;
+        let is_expendable = self.resources.kills_one_process();
         let config = &self.applied;
         let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
-            score.apply_to_child(config);
+            score.apply_to_child(config, is_expendable);
             cpus::enter(Part::Save);
             job(disk, reporter)
         };
@@ -466,6 +468,11 @@ impl ForkHost for ServerHost {
         self.child.poll_status()
     }
 
+    fn watch_child(&mut self) {
+        let limit = self.resources.memory_bytes();
+        self.child.watch(self.gauge.clone(), limit);
+    }
+
     fn kill_child(&mut self) {
         self.child.kill();
     }
@@ -474,7 +481,7 @@ impl ForkHost for ServerHost {
         let children = &mut self.debug_children;
         let forked = self.log.with_file(|file| children.start(client, file))?;
         if matches!(forked, DebugFork::Child(_)) {
-            self.oom_score.apply_to_child(&self.applied);
+            self.oom_score.apply_to_child(&self.applied, false);
         }
         Ok(forked)
     }

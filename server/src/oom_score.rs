@@ -42,13 +42,15 @@ impl OomScore {
         Ok(())
     }
 
-    /// Sets the score of a child process; the child itself calls this. It works with any score, so a failure is
-    /// ignored.
-    pub(crate) fn apply_to_child(self, config: &Config) {
-        let score = self
+    /// Sets the score of a child process; the child itself calls this. It works with any score, so a failure is ignored.
+    ///
+    /// Unless the operator has chosen a score, a child that `is_expendable` gets the highest: its save can begin again, whereas
+    /// the server would lose its data.
+    pub(crate) fn apply_to_child(self, config: &Config, is_expendable: bool) {
+        let chosen = self
             .before
             .and_then(|before| wanted(config, Process::Child, before));
-        if let Some(score) = score {
+        if let Some(score) = chosen.or(is_expendable.then_some(LIMITS.1)) {
             let _ignored = fs::write(FILE, score.to_string());
         }
     }

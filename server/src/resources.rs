@@ -34,6 +34,14 @@ pub(crate) struct Resources {
     machine_bytes: u64,
 }
 
+/// What happens to a process at its memory limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Killed,
+    SlowedDown,
+    AllocationFails,
+}
+
 impl Resources {
     pub(crate) fn now() -> Self {
         Self {
@@ -48,6 +56,24 @@ impl Resources {
         let limits = [self.allowance.memory_bytes, self.address_space_bytes];
         let limit = limits.into_iter().flatten().min();
         limit.filter(|limit| *limit < self.machine_bytes)
+    }
+
+    /// What the kernel does when the process reaches [`Self::limit`].
+    fn fate_at_limit(&self) -> Option<Fate> {
+        let allowance = self.allowance;
+        let fate = if Some(self.limit()?) != allowance.memory_bytes {
+            Fate::AllocationFails
+        } else if allowance.is_memory_throttled || allowance.may_swap {
+            Fate::SlowedDown
+        } else {
+            Fate::Killed
+        };
+        Some(fate)
+    }
+
+    /// Whether the kernel kills a single process when the container is full, as opposed to all of them or none.
+    pub(crate) fn kills_one_process(&self) -> bool {
+        self.fate_at_limit() == Some(Fate::Killed) && !self.allowance.is_killed_whole
     }
 
     /// The memory that the process may use, in bytes.
@@ -71,6 +97,7 @@ impl Resources {
     /// memory, where they are set to `auto`.
     pub(crate) fn choose(&self, config: &mut Config) {
         config.set_process_memory_limit(self.limit());
+        config.set_process_limit_hard(self.fate_at_limit() == Some(Fate::Killed));
         let all = self.memory_bytes();
         if config.memory.maxmemory.is_auto && config.memory.maxmemory.bytes == 0 {
             let share = all / 100 * percent(config, all);
@@ -132,16 +159,16 @@ impl Resources {
 
         let is_exceeded = |limit| maxmemory.bytes == 0 || maxmemory.bytes > limit;
         if self.limit().is_some_and(is_exceeded) {
-            let is_throttled =
-                self.allowance.is_memory_throttled && self.limit() == self.allowance.memory_bytes;
-            let fate = if is_throttled {
-                "severely slow down"
-            } else {
-                "kill"
+            let fate = match self.fate_at_limit() {
+                Some(Fate::Killed) if maxmemory.bytes == 0 => {
+                    "the server will refuse writes before it"
+                }
+                Some(Fate::SlowedDown) => "the kernel will severely slow down the server if it",
+                _ => "the kernel will kill the server if it",
             };
             let line = format!(
-                "WARNING: the kernel will {fate} the server if it needs more than {memory}. Set 'maxmemory auto', and \
-                 use maxmemory-policy to choose what happens at the limit"
+                "WARNING: {fate} needs more than {memory}. Set 'maxmemory auto', and use maxmemory-policy to choose what \
+                 happens at the limit"
             );
             lines.push((log_event::MEMORY_LIMIT_MISSING, line));
         }
@@ -178,6 +205,8 @@ mod tests {
             allowance: Allowance {
                 memory_bytes: limit,
                 is_memory_throttled: false,
+                may_swap: false,
+                is_killed_whole: false,
                 cpu_percent: Some(150),
             },
             address_space_bytes: None,
@@ -282,11 +311,22 @@ mod tests {
 
     #[test]
     fn warning_says_what_the_kernel_does_at_the_limit() {
-        for (is_throttled, words) in [(false, "will kill the"), (true, "slow down the")] {
+        for (is_throttled, may_swap, maxmemory, words, is_hard) in [
+            (false, false, 0, "will refuse writes", true),
+            (false, false, 600, "will kill the", false),
+            (true, false, 0, "slow down the", false),
+            (false, true, 0, "slow down the", false),
+        ] {
             let mut resources = resources(Some(512 * MIB));
             resources.allowance.is_memory_throttled = is_throttled;
-            let warning = &resources.report(&Config::default())[1].1;
+            resources.allowance.may_swap = may_swap;
+            let mut config = Config::default();
+            config.memory.maxmemory = (maxmemory * MIB).into();
+            resources.choose(&mut config);
+
+            let warning = &resources.report(&config)[1].1;
             assert!(warning.contains(words), "{warning}");
+            assert_eq!(config.depends_on_hard_limit(), is_hard, "{warning}");
         }
     }
 

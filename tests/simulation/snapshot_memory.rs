@@ -1,4 +1,5 @@
-//! The memory of snapshots: when the default method forks, what reads change during a fork, and the limit of the buffers of slices.
+//! The memory of snapshots: when the default method forks, how a save gives way, and the limit of the buffers of slices.
+//! Also the writes that a hard limit refuses.
 
 use crate::recovery::server::{SimServer, at};
 use dovetail_config::{Config, MemoryOrPercent, Permission, SavePoints};
@@ -11,6 +12,8 @@ const SECOND_US: u64 = 1_000_000;
 const BUFFER_LIMIT: u64 = 8 * MB;
 const ADMIN: usize = 0;
 const WRITER: usize = 1;
+const RENEW_ALL: &str =
+    "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('EXPIRE', key, 9000) end";
 
 /// A server with the default `snapshot-method`. Its disk and its child make progress only in [`Rig::finish_save`].
 struct Rig {
@@ -68,7 +71,11 @@ impl Rig {
     }
 
     fn send(&mut self, conn: usize, line: &str) {
-        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        self.send_words(conn, &Vec::from_iter(line.split(' ')));
+    }
+
+    fn send_words(&mut self, conn: usize, words: &[&str]) {
+        let words = Vec::from_iter(words.iter().map(|word| word.as_bytes()));
         self.server
             .deliver(at(self.us), conn, &crate::request(&words));
     }
@@ -85,7 +92,7 @@ impl Rig {
     }
 
     fn info(&mut self) -> Info {
-        Info::new(self.ask("INFO"))
+        Info::new(self.ask("INFO default conditions"))
     }
 
     fn number(&mut self, field: &str) -> u64 {
@@ -137,6 +144,15 @@ impl Rig {
         rig
     }
 
+    /// A server without `maxmemory`, which the kernel would kill at 160 MB. Its reserve is 5 MB.
+    fn in_container() -> Self {
+        let rig = Self::with(SimDisk::new(1), |config| {
+            config.set_process_limit_hard(true)
+        });
+        rig.server.process.set_available_memory(160 * MB);
+        rig
+    }
+
     /// A server with a list of 2 MB.
     fn with_queue() -> Self {
         let mut rig = Self::new();
@@ -156,13 +172,15 @@ impl Rig {
 }
 
 #[test]
-fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
+fn the_default_forks_unless_slices_have_room_or_the_pause_is_long() {
     let mut rig = Rig::new();
     for (used, available, forks) in [
         (100, 1000, true),
-        (100, 90, false),
-        (100, 104, false),
+        (100, 120, true),
+        (100, 103, false),
         (600, 9000, false),
+        (600, 900, true),
+        (4000, 6000, false),
     ] {
         rig.server.process.set_used_memory(used * MB);
         rig.server.process.set_available_memory(available * MB);
@@ -172,12 +190,12 @@ fn the_default_forks_only_if_a_copy_fits_and_the_pause_is_short() {
 
 #[test]
 fn without_room_for_a_transfer_file_the_default_forks_unless_the_memory_is_full() {
-    for (disk, unused, forks) in [(2000, 100, 0), (1000, 100, 1), (1000, 1, 0)] {
+    for (disk, unused, forks) in [(2000, 1000, 0), (1000, 1000, 1), (1000, 1, 0)] {
         let mut rig = Rig::new();
         rig.ask("CONFIG SET repl-diskless-sync-delay 0");
         rig.disk.set_capacity(Some(disk * MB));
         rig.server.process.set_used_memory(600 * MB);
-        rig.server.process.set_available_memory(700 * MB);
+        rig.server.process.set_available_memory(1700 * MB);
         rig.server.process.set_unused_memory(unused * MB);
         rig.send(WRITER, "REPLCONF capa eof");
         rig.send(WRITER, "SYNC");
@@ -195,7 +213,7 @@ fn the_default_saves_although_the_fork_fails() {
 }
 
 #[test]
-fn the_default_forks_for_large_values_even_if_a_copy_does_not_fit() {
+fn the_default_forks_for_large_values_even_on_a_single_core() {
     let padding = "x".repeat(30_000);
     let one_value = |command: &str| (0..40).map(|n| format!("{command} {n}{padding}")).collect();
     let each_key = |command: &str| -> Vec<String> {
@@ -218,8 +236,8 @@ fn the_default_forks_for_large_values_even_if_a_copy_does_not_fit() {
         for command in &commands {
             rig.ask(command);
         }
-        rig.server.process.set_used_memory(100 * MB);
-        rig.server.process.set_available_memory(90 * MB);
+        rig.server.process.set_used_memory(130 * MB);
+        rig.server.process.set_cpu_percent(100);
         let name = &commands[0];
         assert_eq!(rig.saves_with_fork(), forks, "{name:.20}");
 
@@ -234,8 +252,8 @@ fn large_values_count_as_soon_as_they_are_loaded_and_until_they_go() {
     rig.ask("SAVE");
 
     let mut rig = Rig::on(rig.disk);
-    rig.server.process.set_used_memory(100 * MB);
-    rig.server.process.set_available_memory(90 * MB);
+    rig.server.process.set_used_memory(130 * MB);
+    rig.server.process.set_cpu_percent(100);
     assert!(rig.saves_with_fork());
     rig.ask("LTRIM jobs 0 0");
     assert!(!rig.saves_with_fork());
@@ -265,18 +283,149 @@ fn a_child_that_exhausts_the_memory_gives_way_to_slices_for_an_hour() {
 }
 
 #[test]
-fn a_child_whose_file_takes_the_memory_may_finish() {
-    let mut rig = Rig::with_queue();
-    rig.disk.set_in_memory(true);
-    rig.server.process.set_available_memory(160 * MB);
-    rig.server.process.set_unused_memory(6 * MB);
-    rig.begin_save();
+fn slices_give_way_to_a_child_inside_one_command() {
+    const KEYS: usize = 200;
+    let names = String::from_iter((0..KEYS).map(|key| format!(" key:{key}")));
+    let by_pattern = "EVAL return(redis.call('UNLINK',unpack(redis.call('KEYS','key:*')))) 0";
 
-    rig.server.process.set_unused_memory(MB);
-    rig.pass(SECOND_US);
-    assert!(rig.shows("current_save_by", "fork"));
+    for request in [&format!("UNLINK{names}"), by_pattern] {
+        let mut rig = Rig::new();
+        rig.ask(&format!("DEBUG POPULATE {KEYS} key 100000"));
+        rig.server.process.set_used_memory(600 * MB);
+        rig.server.process.set_available_memory(9000 * MB);
+        rig.begin_save();
+        assert!(rig.shows("current_save_by", "slices"));
+
+        // The reserve is 128 MB.
+        rig.server.process.set_unused_memory(138 * MB);
+        assert_eq!(rig.ask(request), format!(":{KEYS}\r\n"));
+        assert!(rig.shows("rdb_bgsave_in_progress", "1"));
+        assert!(rig.number("mem_not_counted_for_evict") < 4 * MB);
+
+        rig.finish_save();
+        assert!(!rig.has_failed());
+        assert_eq!((rig.number("total_forks"), rig.number("rdb_saves")), (1, 1));
+        assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), ":0\r\n");
+    }
+}
+
+#[test]
+fn writers_wait_for_the_third_attempt_of_a_save_whatever_its_method_is() {
+    for method in ["auto", "fork", "slices"] {
+        let mut rig = Rig::new();
+        rig.ask(&format!("CONFIG SET snapshot-method {method}"));
+        rig.ask("DEBUG POPULATE 200 key 100000");
+        rig.server.process.set_available_memory(160 * MB);
+        rig.begin_save();
+
+        rig.server.process.set_unused_memory(MB);
+        let mut requests = 0;
+        while rig.number("total_saves_begun_again") < 2
+            || rig.shows("current_save_holds_writes", "0")
+        {
+            assert!(requests < 100, "{method}");
+            if rig.number("total_saves_begun_again") < 2 {
+                rig.send_words(WRITER, &["EVAL", RENEW_ALL, "0"]);
+            }
+            requests += 1;
+            rig.disk.tick();
+            rig.pass(1);
+        }
+
+        rig.replies[WRITER].clear();
+        rig.send(WRITER, "DEL key:0");
+        rig.pass(2 * SECOND_US);
+        assert_eq!(rig.deleted(), 0, "{method}");
+        assert!(rig.info().get("saves-lack-memory").is_some(), "{method}");
+
+        rig.finish_save();
+        assert!(!rig.has_failed(), "{method}");
+        assert_eq!(
+            (rig.deleted(), rig.number("total_saves_begun_again")),
+            (1, 2)
+        );
+        assert_eq!(Rig::on(rig.disk).ask("DBSIZE"), ":200\r\n");
+    }
+}
+
+#[test]
+fn a_hard_limit_refuses_only_writes_that_add_data() {
+    let mut rig = Rig::in_container();
+    rig.ask("RPUSH jobs first second third");
+    rig.server.process.set_unused_memory(4 * MB);
+    assert_eq!(rig.ask("SET fits yet"), "+OK\r\n");
+
+    rig.server.process.set_unused_memory(3 * MB);
+    for write in ["SET key value", "EVAL return(redis.call('INCR','key')) 0"] {
+        assert!(rig.ask(write).starts_with("-OOM"), "{write}");
+    }
+    assert_eq!(rig.ask("GET fits"), "$3\r\nyet\r\n");
+    assert_eq!(rig.ask("DEL fits"), ":1\r\n");
+    let worker = "EVAL return(redis.call('LPOP','jobs')and(redis.call('INCR','done'))) 0";
+    assert_eq!(rig.ask(worker), ":1\r\n");
+}
+
+#[test]
+fn writes_fill_the_gaps_that_deletions_leave_in_a_full_container() {
+    let mut rig = Rig::in_container();
+    rig.server.process.set_unused_memory(3 * MB);
+
+    for (used, unused, works) in [
+        (150, 3, false),
+        (100, 3, true),
+        (100, 2, false),
+        (150, 3, false),
+        (150, 9, true),
+    ] {
+        rig.server.process.set_used_memory(used * MB);
+        rig.server.process.set_unused_memory(unused * MB);
+        assert_eq!(
+            rig.ask("SET key value") == "+OK\r\n",
+            works,
+            "{used}, {unused} MB"
+        );
+
+        rig.pass(2 * SECOND_US);
+        assert_eq!(
+            rig.info().get("memory-full").is_none(),
+            works,
+            "{used}, {unused} MB"
+        );
+    }
+}
+
+#[test]
+fn a_save_gives_way_before_a_write_is_refused() {
+    let mut rig = Rig::in_container();
+    rig.begin_save();
+    rig.server.process.set_unused_memory(3 * MB);
+
+    assert!(rig.ask("SET key value").starts_with("-OOM"));
+    assert_eq!(rig.number("total_saves_begun_again"), 1);
     rig.finish_save();
     assert!(!rig.has_failed());
+}
+
+#[test]
+fn the_alert_for_maxmemory_holds_as_long_as_writes_fail() {
+    for policy in ["noeviction", "volatile-lru", "volatile-ttl"] {
+        let mut rig = Rig::with(SimDisk::new(1), |config| {
+            config.memory.maxmemory = (50 * MB).into()
+        });
+        rig.ask(&format!("CONFIG SET maxmemory-policy {policy}"));
+        rig.ask("SET without ttl");
+        rig.server.process.set_used_memory(51 * MB);
+        assert!(rig.ask("SET key value").starts_with("-OOM"));
+
+        for _ in 0..2 {
+            rig.pass(70 * SECOND_US);
+            assert!(rig.info().get("memory-full").is_some(), "{policy}");
+        }
+        assert!(rig.ask("SET key value").starts_with("-OOM"));
+        rig.server.process.set_used_memory(MB);
+        rig.pass(2 * SECOND_US);
+        assert_eq!(rig.info().get("memory-full"), None, "{policy}");
+    }
 }
 
 #[test]

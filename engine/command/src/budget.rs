@@ -19,6 +19,7 @@ use dovetail_config::MemoryOrPercent;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::{Value, elements_of, object_in_memory, shared_bytes};
 use dovetail_resp::Args;
+use dovetail_seam::host::{Claim, Headroom};
 
 /// `command-max-memory auto` is `maxmemory` divided by this number.
 const AUTO_SHARE: u64 = 10;
@@ -26,8 +27,8 @@ const AUTO_SHARE: u64 = 10;
 const SHARE_MIN: u64 = 8 << 20;
 /// A request may name each of its keys this often, however large the values are.
 const REPEATS: u64 = 4;
-/// One value leaves the machine's memory divided by this free, for the program and its buffers.
-const RESERVED_SHARE: u64 = 8;
+/// So much fits into the reserve of a full container.
+const SMALL_GROWTH_BYTES: u64 = 64 << 10;
 
 /// The error of [`Ctx::check_growth_budget`].
 pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
@@ -193,6 +194,11 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     #[must_use]
     pub fn growth_limit(&mut self, wanted: u64) -> u64 {
         let share = self.limits().memory;
+        if wanted > SMALL_GROWTH_BYTES && share < u64::MAX && self.config.depends_on_hard_limit() {
+            // The dataset may have taken the share.
+            let granted = Headroom::grant(self.host, Claim::Command, wanted.min(share));
+            return wanted.min(share).min(granted.unwrap_or(u64::MAX));
+        }
         if wanted <= share || self.config.memory.maxmemory.bytes == 0 {
             return wanted.min(share);
         }
@@ -222,9 +228,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return limit;
         }
 
-        let available = self.host.available_memory();
-        let usable = available - available / RESERVED_SHARE;
-        wanted.min(limit.max(usable.saturating_sub(self.host.used_memory())))
+        let granted = Headroom::grant(self.host, Claim::LargeRequest, wanted);
+        limit.max(granted.unwrap_or(0))
     }
 
     /// The bytes beyond `maxmemory` that the machine can spare for one command. 0 if the operator has set

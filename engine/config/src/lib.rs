@@ -154,6 +154,8 @@ pub struct Config {
     container_subnets: Option<Vec<Subnet>>,
     /// The memory limit of the process in bytes, if the host has found one.
     process_memory_limit: Option<u64>,
+    /// Whether the kernel kills the process at that limit, instead of swapping or slowing it down.
+    is_process_limit_hard: bool,
     /// The directives whose present value the server has chosen.
     derived: rewrite::Derived,
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the

@@ -20,6 +20,25 @@ impl Config {
         self.process_memory_limit = bytes;
     }
 
+    /// Notes whether the kernel kills the process at its memory limit.
+    pub const fn set_process_limit_hard(&mut self, is_hard: bool) {
+        self.is_process_limit_hard = is_hard;
+    }
+
+    /// Whether writes can be refused for lack of memory: by `maxmemory`, or else by a hard limit of the process.
+    #[must_use]
+    #[inline]
+    pub const fn limits_memory(&self) -> bool {
+        self.memory.maxmemory.bytes > 0 || self.is_process_limit_hard
+    }
+
+    /// Whether there is no `maxmemory`, and the kernel would kill the process at its memory limit.
+    #[must_use]
+    #[inline]
+    pub const fn depends_on_hard_limit(&self) -> bool {
+        self.is_process_limit_hard && self.memory.maxmemory.bytes == 0
+    }
+
     /// Reduces the usual size of a buffer, in bytes, to what the process has room for. An operator who sets `maxmemory`
     /// to a number has planned that room.
     #[must_use]

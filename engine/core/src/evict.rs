@@ -16,17 +16,18 @@
 use crate::cron::cycles_per_visit;
 use crate::ctx::ServerCtx;
 use crate::expire::ExpiredKeys;
-use crate::memory::free_discarded;
+use crate::memory::{CONTAINER_FULL, HardLimit, free_discarded};
 use crate::persistence::PersistenceRestriction;
 use crate::pubsub::pass_on_changes;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
-use dovetail_command::CmdError;
 use dovetail_command::spec::Flags;
+use dovetail_command::{CmdError, CommandId};
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_dataset::keyspace::Lane;
 use dovetail_dataset::keyspace::cold::{Spilled, TieredKeyspace};
+use dovetail_resp::Args;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
@@ -79,6 +80,8 @@ pub(crate) struct Eviction {
     /// after `maxmemory` is lowered.
     are_command_steps_spent: bool,
     expired: ExpiredKeys,
+    /// What stands in for `maxmemory` if that is not set.
+    pub(crate) hard_limit: HardLimit,
 }
 
 impl Eviction {
@@ -162,6 +165,20 @@ impl Eviction {
         };
         self.waits_for_store = room == Room::StoreIsBusy && (grows || must_wait_now());
         (self.is_out_of_memory && grows).then(|| out_of_memory(ctx))
+    }
+
+    /// Like [`Self::out_of_memory_error`], for a server that has no `maxmemory`. It evicts nothing.
+    #[inline]
+    pub(crate) fn hard_limit_error(
+        &mut self,
+        ctx: &mut ServerCtx<'_>,
+        flags: Flags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Option<CmdError> {
+        let may_need_memory = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
+        self.is_out_of_memory = may_need_memory && !self.hard_limit.admits(ctx, command, args);
+        (self.is_out_of_memory && flags.intersects(Flags::DENYOOM)).then_some(CONTAINER_FULL)
     }
 
     /// Spills values if memory is over the limit, for a limited number of steps.
@@ -434,6 +451,16 @@ pub(super) fn note_time(ctx: &mut ServerCtx<'_>, job: Job, event: &'static str, 
     ctx.server.stats.add_job_nanos(job, nanos);
     ctx.server.stats.note_latency(event, nanos / 1000, ctx.now);
     nanos
+}
+
+/// The OOM error for a command of a script.
+#[cold]
+pub(crate) fn out_of_memory_in_script(ctx: &ServerCtx<'_>) -> CmdError {
+    if ctx.config.depends_on_hard_limit() {
+        CONTAINER_FULL
+    } else {
+        OUT_OF_MEMORY
+    }
 }
 
 /// The OOM error. It names the cause if that is the store for cold values.

@@ -294,6 +294,8 @@ pub struct SharedBuffers {
     pub budget_bytes: Cell<Option<usize>>,
     /// The bytes that `maxmemory` has free, or that the machine can spare. The heap of the next script may take them on top of its budget.
     pub free_bytes: Cell<usize>,
+    /// The size of the heap at which the process would run out of memory. It overrules the budget. `None` if it is not known.
+    pub(crate) ceiling_bytes: Cell<Option<usize>>,
     /// The steps that the budget of its command allows for the reply of the next script; `None` for no limit but that of the VM.
     pub budget_steps: Cell<Option<usize>>,
     /// The executor has refused the last command that the script called. Only the debugger clears this.
@@ -303,6 +305,21 @@ pub struct SharedBuffers {
 }
 
 impl SharedBuffers {
+    /// Keeps the next script within the `spare` bytes that the process has left, whatever its budget is. `None` is no limit.
+    pub fn limit_growth(&self, spare: Option<u64>) {
+        // A worker must be able to take a job off its queue when memory is full.
+        const GROWTH_BYTES_MIN: usize = 1 << 20;
+
+        let ceiling = spare.map(|spare| {
+            // The allocator rounds blocks up by as much as a quarter.
+            let growth = usize::try_from(spare / 4 * 3).unwrap_or(usize::MAX);
+            self.memory
+                .get()
+                .saturating_add(growth.max(GROWTH_BYTES_MIN))
+        });
+        self.ceiling_bytes.set(ceiling);
+    }
+
     /// Clears the buffers, and frees large ones.
     pub fn clear_and_shrink(&self) {
         self.argv.borrow_mut().clear();

@@ -68,6 +68,8 @@ pub struct Loader<'l> {
     pub is_replay: bool,
     /// The bytes that the budget of the command allows the library; `None` for no limit but that of the VM.
     pub budget_bytes: Option<usize>,
+    /// See [`SharedBuffers::limit_growth`](crate::SharedBuffers::limit_growth).
+    pub spare_bytes: Option<u64>,
     /// The settings with which the library runs.
     pub settings: ApiSettings,
     /// Gets the lines that the library logs.
@@ -350,6 +352,7 @@ impl Functions {
         let mut loader = Loader {
             is_replay: true,
             budget_bytes: None,
+            spare_bytes: None,
             settings,
             // Discard the log lines: the library already logged them when it was first loaded.
             log: &mut |_, _| {},
@@ -410,6 +413,7 @@ fn run_library(
 ) -> LoadResult<()> {
     vm.set_source(code);
     vm.buffers().budget_bytes.set(loader.budget_bytes);
+    vm.buffers().limit_growth(loader.spare_bytes);
     vm.buffers().settings.set(loader.settings);
     // The time limit is counted in ticks: the periodic yields of running Lua code.
     let ticks_max = if loader.is_replay {

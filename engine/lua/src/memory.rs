@@ -1,6 +1,7 @@
 //! How much memory a VM may use, and when it collects garbage.
 //!
-//! The limit consists of the budget of the running script, the memory that is free, and room for the loaded code.
+//! The limit consists of the budget of the running script, the memory that is free, and room for the loaded code. What the
+//! process has left caps their sum.
 //! Invariant: only loading code adds to that room. Nothing that a script or a function leaves in the heap does.
 
 use crate::api::Lua;
@@ -16,6 +17,9 @@ pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
 pub(super) const HEAP_FACTOR: usize = 4;
 /// Less garbage than this is not worth a full collection.
 pub(super) const GARBAGE_BYTES_MIN: usize = 64 << 10;
+
+/// A script that has filled its heap can still pass short arguments and return a short result.
+const COPY_BYTES_MIN: usize = 64 << 10;
 
 /// The memory accounts of a VM.
 pub(super) struct Memory<'a> {
@@ -79,7 +83,12 @@ impl<'a> Memory<'a> {
     /// The memory limit of the VM while the present script runs.
     pub(super) fn limit(&self) -> usize {
         let free = self.buffers.free_bytes.get();
-        self.share().saturating_add(free).min(MEMORY_BYTES_MAX)
+        self.share().saturating_add(free).min(self.ceiling())
+    }
+
+    fn ceiling(&self) -> usize {
+        let of_process = self.buffers.ceiling_bytes.get();
+        of_process.unwrap_or(usize::MAX).min(MEMORY_BYTES_MAX)
     }
 
     /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share or its
@@ -87,8 +96,13 @@ impl<'a> Memory<'a> {
     pub(super) fn copy_limit(&self, lua: &Lua<'_>) -> usize {
         // Only half, because the buffer for the copy grows by doubling.
         let repeated = self.share().max(lua.heap().left() / 2);
-        repeated
-            .saturating_add(lua.heap().used())
+        let allowed = repeated.saturating_add(lua.heap().used());
+
+        // The process must hold the copy twice: in its buffer, and as a value or a reply. The ceiling has three quarters of its room.
+        let ceiling = self.buffers.ceiling_bytes.get().unwrap_or(usize::MAX);
+        let possible = ceiling.saturating_sub(lua.heap().used()) / 3 * 2;
+        allowed
+            .min(possible.max(COPY_BYTES_MIN))
             .min(MEMORY_BYTES_MAX)
     }
 

@@ -16,7 +16,8 @@ use std::ops::Range;
 /// The chunk name of libraries.
 const LIBRARY: &CStr = c"@user_function";
 /// Added to the error of a script that has run out of memory under a budget.
-const MEMORY_HINT: &[u8] = b" (command-max-memory limits the memory of a script)";
+const MEMORY_HINT: &[u8] =
+    b" (command-max-memory and the free memory limit the memory of a script)";
 
 /// Prepares a new Lua state, and serves the executor until it ends the VM.
 pub(super) fn serve(lua: &Lua<'_>, environment: Environment) -> Result<()> {

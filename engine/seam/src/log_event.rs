@@ -102,7 +102,7 @@ log_events! {
     SECRET_HAS_INVISIBLE_END Warning "secret-has-invisible-end" "A password begins or ends with an invisible character, such as a line break.";
     INITIALIZED Notice "initialized" "The server is initialized and ready to load its data.";
     RESOURCES Notice "resources" "Reports how much memory and CPU the server can use.";
-    MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high, so the kernel may kill the server or slow it down.";
+    MEMORY_LIMIT_MISSING Warning "memory-limit-missing" "`maxmemory` is unset or too high for the container, so writes may get errors, or the kernel may kill the server or slow it down.";
     LOCAL_ONLY Notice "local-only" "Only local clients can connect.";
     NO_PASSWORD Warning "no-password" "Anyone who can reach the server over the network can use it without a password.";
     PASSWORD_CONFLICT Warning "password-conflict" "`requirepass` and the line of the default user disagree, or a rewrite cannot save a user.";

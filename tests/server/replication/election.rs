@@ -27,7 +27,7 @@ one_poller! {
     a_single_server_becomes_a_shard_with_its_data,
     members_that_have_reached_maxclients_still_fail_over,
     a_copy_of_the_primary_is_refused,
-    members_save_without_a_fork,
+    members_fork_to_save,
     directives_that_contradict_the_election_are_refused,
 }
 
@@ -177,7 +177,7 @@ fn a_member_without_news_answers_between_the_slow_steps_of_its_load(setup: &Setu
     Ok(())
 }
 
-fn members_save_without_a_fork(setup: &Setup) -> Result<()> {
+fn members_fork_to_save(setup: &Setup) -> Result<()> {
     let members = start(setup.launch().without("snapshot-method"))?;
     for server in &members.nodes {
         let mut client = server.client()?;
@@ -185,7 +185,7 @@ fn members_save_without_a_fork(setup: &Setup) -> Result<()> {
             Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
         })?;
         await_no_child(&mut client)?;
-        ensure!(client.info()?.number("total_forks")? == 0);
+        ensure!(client.info()?.number("total_forks")? > 0);
     }
     Ok(())
 }

@@ -102,7 +102,7 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
         "[...document.querySelector('#commands').rows].some(({ cells }) => cells[0].innerText === 'SET' && cells[2].innerText !== '0/s')",
     )?;
     client.expect("CONFIG SET maxmemory 0", OK)?;
-    page.await_text("#problems", "memory was full (maxmemory is now off)")
+    page.await_true("!document.querySelector('#problems').innerText.includes('memory-full')")
 }
 
 #[test]

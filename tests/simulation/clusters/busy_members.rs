@@ -344,9 +344,9 @@ fn a_primary_stays_unless_a_majority_has_much_faster_disks() {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn a_snapshot_or_a_rewrite_does_not_fork_and_may_slow_down_the_disk() {
+fn a_snapshot_or_a_rewrite_may_slow_down_the_disk() {
     for command in ["BGSAVE", "BGREWRITEAOF"] {
-        let mut shard = Shard::start(3, &["snapshot-method auto"]);
+        let mut shard = Shard::start(3, &["snapshot-method slices"]);
         shard.disks[0].set_sync_steps(4000..=4000);
         shard.disks[0].set_job_steps(4000..=4000);
         let _client = shard.cluster.post(shard.primary, &[command]);
@@ -355,15 +355,13 @@ fn a_snapshot_or_a_rewrite_does_not_fork_and_may_slow_down_the_disk() {
         shard.disks[0].set_sync_steps(1..=1);
         shard.disks[0].set_job_steps(1..=1);
         shard.assert_undisturbed();
-        let log = shard.cluster.event_log();
-        assert!(log.contains("the pause of a fork"), "{log}");
     }
 }
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
-    let mut shard = Shard::start(3, &["snapshot-method auto", "rdb-key-save-delay 1000000"]);
+    let mut shard = Shard::start(3, &["snapshot-method slices", "rdb-key-save-delay 1000000"]);
     let write = ["SETBIT", "huge", "100000000", "1"];
     assert_eq!(
         shard.cluster.ask(shard.primary, &write),
@@ -389,7 +387,7 @@ fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_read_does_not_count_the_expired_field_of_a_huge_hash_that_is_being_saved() {
-    let mut shard = Shard::start(3, &["snapshot-method auto", "rdb-key-save-delay 100000"]);
+    let mut shard = Shard::start(3, &["snapshot-method slices", "rdb-key-save-delay 100000"]);
     let text = "x".repeat(100_000);
     for field in 0..100 {
         let write = ["HSET", "huge", &field.to_string(), &text];

@@ -304,8 +304,11 @@ fn after_held_writes(free_bytes: u64) -> Primary {
     primary.node.ask_all(primary.client, &renewals);
     assert_eq!(primary.node.take_bytes(conn), None);
 
-    // A copy of the data does not fit into the memory.
-    primary.node.process.set_available_memory(MB);
+    // With that much memory on one core, the default prefers slices. The estimate of a snapshot grows just as much.
+    const BALLAST_BYTES: u64 = 130 * MB;
+    primary.node.process.set_cpu_percent(100);
+    primary.node.process.set_used_memory(BALLAST_BYTES);
+    primary.files.set_capacity(Some(BALLAST_BYTES + free_bytes));
     primary.expect_ok("CONFIG SET snapshot-method auto repl-timeout 1000000");
     primary
 }

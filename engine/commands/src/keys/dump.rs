@@ -30,6 +30,7 @@ use dovetail_dataset::rdb::{RdbErrorKind, Usage};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_resp::Args;
+use dovetail_seam::host::{Claim, Headroom};
 use paged_dump::Measuring;
 use std::borrow::Cow;
 
@@ -72,6 +73,8 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// DUMP refuses no value of this size for lack of memory: its payload is like any other reply.
 const SMALL_VALUE_BYTES: u64 = 1 << 20;
+/// Buffers are large if they take more than the memory of the process divided by this.
+const LARGE_BUFFERS_SHARE: u64 = 8;
 
 /// Debug builds check that a DUMP payload can be restored, but only up to this length, to keep the tests fast.
 const CHECKED_BYTES: usize = 1024;
@@ -116,12 +119,13 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// The free memory of the process, if buffers take much of it, as the payload of an earlier DUMP may. Otherwise `None`: waiting
 /// would not help, and a payload can be far smaller than its value.
 fn room_beside_large_buffers(ctx: &mut Ctx<'_>) -> Option<u64> {
-    let available = ctx.host.available_memory();
-    let reserve = available / 8;
     let buffers = ctx.transient_memory() + ctx.reply.buf.len() as u64;
-    let are_large = available > 0 && buffers > reserve;
-    let room = are_large.then(|| (available - reserve).saturating_sub(ctx.host.used_memory()));
-    room.map(|room| room.max(SMALL_VALUE_BYTES))
+    if buffers <= SMALL_VALUE_BYTES {
+        return None;
+    }
+    let headroom = Headroom::measure(ctx.host)?;
+    let room = headroom.spare(Claim::LargeRequest).max(SMALL_VALUE_BYTES);
+    (buffers > headroom.limit() / LARGE_BUFFERS_SHARE).then_some(room)
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -52,11 +52,11 @@ group! {
         /// How the server writes snapshots in the background. `fork` uses a child process with a
         /// copy-on-write view of memory. `slices` writes from the server process, in short time slices
         /// between requests. Slices need little memory and work where forking is not allowed, but they take
-        /// CPU time away from clients, and a write copies its whole value. `auto` uses slices in a shard that
-        /// elects its primary, and with tiering once half of `maxmemory` is in use. Otherwise it forks if the data
-        /// have large values. With only strings and small collections, it uses slices if a copy of the data would
-        /// not fit into memory, and above 512 MB (128 MB with one CPU). If its child is about to exhaust the
-        /// memory, it begins again in slices. The setting also applies to full resyncs, and to AOF rewrites with
+        /// CPU time away from clients, and a write copies its whole value. `auto` forks if the data have large
+        /// values or memory is tight. Otherwise it uses slices above 512 MB (128 MB with one CPU). It also does
+        /// with tiering once half of `maxmemory` is in use, and if the pause could depose an elected primary. A
+        /// save that is about to exhaust the memory begins again, under `auto` with the other method.
+        /// The setting also applies to full resyncs, and to AOF rewrites with
         /// `aof-use-rdb-preamble yes`.
         snapshot_method: SnapshotMethod = SnapshotMethod::Auto,
         "snapshot-method", choice::<SnapshotMethod>(), Mutable, Live;

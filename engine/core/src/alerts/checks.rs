@@ -7,6 +7,7 @@ use crate::replication::{LoginRefusal, ReplicationRestriction, replica_address};
 use crate::replication::{chained_members, foreign_replicas, why_unconfirmed};
 use dovetail_command::opaque::{describe, has_unreadable_format};
 use dovetail_dataset::value::module::StoredType;
+use dovetail_seam::cold::Refusal;
 use dovetail_seam::value_type::ModuleValue as _;
 
 /// The operator is warned about a TLS certificate that expires within this many seconds.
@@ -183,31 +184,36 @@ pub(super) fn unreadable_data(view: &CheckInput<'_, '_>) -> Option<String> {
     ))
 }
 
-/// Holds for a minute after an OOM error, and above 95% of `maxmemory` if nothing can be evicted or
-/// spilled.
+/// Holds while writes would be refused for lack of memory, and shortly before that.
 pub(super) fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
-    let memory = &view.ctx.config.memory;
-    if let Some(count) = view.growth(|counters| counters.out_of_memory) {
-        // The operator may have changed the limit since.
-        let limit = match memory.maxmemory.bytes {
-            0 => "off".to_owned(),
-            bytes => human(bytes),
-        };
+    if let Some(headroom) = view.shortage {
         return Some(format!(
-            "{count} writes got errors in the last minute, because memory was full (maxmemory is now {limit})"
+            "Writes get errors, because the container is full: {headroom}"
         ));
     }
 
-    // With tiering it is normal that memory is full, as long as there are values to spill.
-    if view.ctx.keyspace.cold_counts().movable > 0 {
+    // With tiering it is normal that memory is full, as long as values can be spilled.
+    let keyspace = &view.ctx.keyspace;
+    let refusal = keyspace.tier().and_then(|tier| tier.refusal());
+    let refusal = refusal.filter(|_| view.now.excess_memory > 0);
+    if keyspace.cold_counts().movable > 0 && matches!(refusal, None | Some(Refusal::Busy)) {
         return None;
     }
 
-    let used = view.used_memory.saturating_sub(view.ctx.transient_memory());
-    let maxmemory = memory.maxmemory.bytes;
     // A cache in another database gives way to the protected keys.
-    let used = used.saturating_sub(view.ctx.keyspace.evictable_memory());
-    let is_near = view.ctx.keyspace.protects_keys() && used > maxmemory / 20 * 19;
+    let may_evict =
+        !view.ctx.config.replication.import_mode && !matches!(refusal, Some(Refusal::Failed(_)));
+    let evictable = if may_evict {
+        keyspace.evictable_memory()
+    } else {
+        0
+    };
+    let used = view.used_memory.saturating_sub(view.ctx.transient_memory());
+    let used = used.saturating_sub(evictable);
+
+    // The evictable memory is only an estimate, which must not raise an alert for a cache that works.
+    let maxmemory = view.ctx.config.memory.maxmemory.bytes;
+    let is_near = (keyspace.protects_keys() || evictable == 0) && used > maxmemory / 20 * 19;
     (maxmemory > 0 && is_near).then(|| {
         let percent = used * 100 / maxmemory;
         let limit = human(maxmemory);
@@ -341,6 +347,14 @@ pub(super) fn log_failed(view: &CheckInput<'_, '_>) -> Option<String> {
 pub(super) fn save_failed(view: &CheckInput<'_, '_>) -> Option<String> {
     let why = view.ctx.server.persistence.snapshots().failure()?;
     Some(format!("The last snapshot has failed: {why}"))
+}
+
+pub(super) fn saves_lack_memory(view: &CheckInput<'_, '_>) -> Option<String> {
+    let cancellations = view.ctx.server.persistence.cancellations();
+    let count = cancellations.repeated(view.ctx.now.monotonic)?;
+    Some(format!(
+        "Saves have had to begin again {count} times for lack of memory, so writes may wait for them"
+    ))
 }
 
 pub(super) fn disk_slow(view: &CheckInput<'_, '_>) -> Option<String> {

@@ -22,6 +22,7 @@ use crate::stats::{Counter, Job};
 use dovetail_base::Micros;
 use dovetail_command::module::report::Condition;
 use dovetail_seam::cold::Refusal;
+use dovetail_seam::host::Headroom;
 use dovetail_seam::log_event;
 use history::{Alert, Counters};
 use table::ALERTS;
@@ -38,10 +39,15 @@ struct CheckInput<'a, 'c> {
     has_refused_certificates: bool,
     /// See `memory::accounting::reason_to_stop_replica`.
     replica_stop: Option<Refusal>,
+    /// See `memory::HardLimit::shortage`.
+    shortage: Option<Headroom>,
 }
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
-fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
+fn check_conditions(server: &mut ServerState, used_memory: u64) {
+    let mut dispatcher = server.own_dispatcher();
+    let ctx = &mut dispatcher.ctx;
+    let shortage = dispatcher.eviction.hard_limit.shortage(ctx);
     let certificate = earliest_certificate_expiry(ctx);
     let has_refused_certificates =
         ctx.config.tls.is_used() && ctx.host.tls_certificates().has_refused_files;
@@ -58,6 +64,7 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         certificate,
         has_refused_certificates,
         replica_stop,
+        shortage,
     };
 
     let mut present = Vec::new();
@@ -164,7 +171,7 @@ pub(crate) fn on_cron(server: &mut ServerState) {
     let used = server.used_memory();
     server.stats.note_memory(used, server.now);
     if is_due {
-        check_conditions(&mut server.ctx(), used);
+        check_conditions(server, used);
         server.host.cron();
     }
 }
@@ -173,6 +180,6 @@ pub(crate) fn on_cron(server: &mut ServerState) {
 pub(crate) fn check_during_suspension(server: &mut ServerState) {
     if server.stats.alerts().is_due(server.now.monotonic) {
         let used = server.used_memory();
-        check_conditions(&mut server.ctx(), used);
+        check_conditions(server, used);
     }
 }

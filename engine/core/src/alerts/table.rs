@@ -149,9 +149,9 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "memory-full",
             meaning: "The data is at or near `maxmemory`, and nothing can be [evicted](eviction.md). At the limit, writes \
-                get [`OOM`](messages.md#oom).",
-            remedy: "Raise `maxmemory` or delete data. If the server is a cache, set a `maxmemory-policy` that evicts, \
-                such as `allkeys-lru`.",
+                get [`OOM`](messages.md#oom). Without `maxmemory`, they do when the container is full.",
+            remedy: "Delete data, or raise `maxmemory` and the limit of the container. If the server is a cache, set \
+                `maxmemory` and a `maxmemory-policy` that evicts, such as `allkeys-lru`.",
         },
     },
     Row {
@@ -267,6 +267,16 @@ pub(super) static ALERTS: &[Row] = &[
                 [Disk](messages.md#disk).",
             remedy: "Check that `dir` exists, is writable and has free space, or fix the other cause that the alert \
                 names. Then run `BGSAVE`.",
+        },
+    },
+    Row {
+        check: checks::saves_lack_memory,
+        alert: AlertType {
+            name: "saves-lack-memory",
+            meaning: "Snapshots or AOF rewrites are cancelled again and again, because writes make them copy more than is \
+                free. No data is lost, but [writes wait](sizing.md#memory-during-a-save) for the third attempt.",
+            remedy: "Give the server more memory, or lower `maxmemory`. Split scripts and transactions that change much of \
+                the data at once.",
         },
     },
     Row {

@@ -18,7 +18,7 @@ use crate::server_state::ServerState;
 use crate::stats::Counter;
 use dovetail_base::ConnId;
 use dovetail_config::{Config, MemoryOrPercent};
-use dovetail_seam::host::{Host, ProcessStats};
+use dovetail_seam::host::{Claim, Headroom, Host};
 use dovetail_seam::log_event::{self, LogLevel};
 use std::cmp::Reverse;
 
@@ -29,14 +29,16 @@ const LIMIT_MIN: u64 = 128 << 10;
 const SLACK_SHARE: usize = 16;
 /// A request is lone if all else that clients hold is at most what they may always use, divided by this.
 const LONE_SHARE: u64 = 4;
-/// A lone request leaves at least this many bytes, for the program itself and the buffers of its poller.
-const RESERVE_BYTES_MIN: u64 = 16 << 20;
+/// Closing a client that holds less than this would not save the server.
+const LARGE_CLIENT_BYTES: usize = 1 << 20;
 
 /// `maxmemory-clients` as it was last computed.
 #[derive(Debug)]
 pub(super) struct ClientLimit {
     /// How many bytes all clients together may use.
     bytes: usize,
+    /// How many they can have before the kernel kills a server without `maxmemory`, whose dataset may have taken their share.
+    possible_bytes: usize,
     /// Whether the server has already logged that clients use too much memory and none can be evicted.
     has_warned: bool,
     lone: Option<LoneRequest>,
@@ -50,20 +52,12 @@ struct LoneRequest {
     server: u64,
 }
 
-/// The bytes that a lone request leaves for what `used_memory` does not count: an eighth of all, or more if pages are partly unused.
-fn reserve(stats: &ProcessStats) -> u64 {
-    let [allocated, active, ..] = stats.allocator;
-    let beyond_gaps = active.saturating_sub(allocated) + stats.available_memory / 16;
-    beyond_gaps
-        .max(stats.available_memory / 8)
-        .max(RESERVE_BYTES_MIN)
-}
-
 impl Default for ClientLimit {
     /// Starts without a limit; the limit is first computed at the end of the first iteration.
     fn default() -> Self {
         Self {
             bytes: usize::MAX,
+            possible_bytes: usize::MAX,
             has_warned: false,
             lone: None,
         }
@@ -144,6 +138,7 @@ impl Clients {
         };
 
         self.limit.bytes = usize::try_from(bytes.max(LIMIT_MIN)).unwrap_or(usize::MAX);
+        self.limit.possible_bytes = used.saturating_add(room_below_hard_limit(config, host));
         used > self.limit.bytes
     }
 
@@ -186,10 +181,8 @@ impl Clients {
             return None;
         }
 
-        // The reserve has no room for pages that earlier requests have freed.
-        host.purge_memory();
-        let stats = host.process_stats();
-        let server = stats.available_memory.checked_sub(reserve(&stats))?;
+        let spare = Headroom::measure_purged(host)?.spare(Claim::LargeRequest);
+        let server = (spare > 0).then(|| host.used_memory() + spare)?;
         Some(LoneRequest { conn: id, server })
     }
 
@@ -209,10 +202,11 @@ impl Clients {
         } else {
             free
         };
+        let possible = self.limit.possible_bytes.saturating_sub(used) / 2;
         if free >= used {
-            return free;
+            return free.min(possible);
         }
-        free.max(self.lead_of_others(conn, config))
+        free.max(self.lead_of_others(conn, config)).min(possible)
     }
 
     /// By how many bytes the other evictable clients together are larger than `conn`. Their memory is freed only after
@@ -237,6 +231,16 @@ impl Clients {
             .saturating_add(self.limit.bytes / SLACK_SHARE);
         self.must_evict_above(tolerated, config)
     }
+}
+
+/// The bytes that replies may take if only the hard limit of the container bounds the dataset.
+#[inline]
+fn room_below_hard_limit(config: &Config, host: &mut dyn Host) -> usize {
+    if !config.depends_on_hard_limit() {
+        return usize::MAX;
+    }
+    let spare = Headroom::measure(host).map_or(u64::MAX, |it| it.spare(Claim::Command));
+    usize::try_from(spare).unwrap_or(usize::MAX)
 }
 
 /// Whether the automatic limit applies, and the server as a whole is within it.
@@ -274,6 +278,28 @@ pub(crate) fn limit_clients(server: &mut ServerState) {
     } else {
         server.clients.limit.has_warned = false;
     }
+
+    if server.config.depends_on_hard_limit()
+        && server.clients.limited_memory(&server.config) > LARGE_CLIENT_BYTES
+    {
+        evict_at_hard_limit(server);
+    }
+}
+
+/// Closes the largest client if the kernel is about to kill the server. The dataset may have taken the share of the clients, and
+/// a long request needs its memory before it can be refused.
+#[inline(never)]
+fn evict_at_hard_limit(server: &mut ServerState) {
+    let headroom = Headroom::measure(&mut *server.host);
+    let Some(headroom) = headroom.filter(|it| it.spare(Claim::ClientBuffers) == 0) else {
+        return;
+    };
+
+    let (clients, config) = (&server.clients, &server.config);
+    let weigh = |conn: &Conn| (clients.weight(conn.counted_memory, config), conn.id);
+    if let Some((LARGE_CLIENT_BYTES.., id)) = clients.evictable().map(weigh).max() {
+        evict_client(&mut server.ctx(), id, &format!(" ({headroom})"));
+    }
 }
 
 /// Closes clients until the rest fit into `maxmemory-clients`: the largest first, and among equals the oldest.
@@ -300,8 +326,9 @@ pub(super) fn evict_clients(ctx: &mut ServerCtx<'_>) {
         }
     }
 
+    let figures = Headroom::measure(ctx.host).map_or(String::new(), |it| format!(" ({it})"));
     for (_, _, id) in ranked {
-        evict_client(ctx, id, "");
+        evict_client(ctx, id, &figures);
         if !ctx.server.clients.update_limit(ctx.config, ctx.host) {
             return;
         }

@@ -55,6 +55,7 @@ use crate::scripting::SuspendedScript;
 
 use crate::client::SessionFlags;
 use crate::evict::Eviction;
+use crate::persistence::watch_save;
 use crate::pubsub::pass_on_changes;
 use crate::scripting::ScriptEnd;
 use crate::stats::{
@@ -129,6 +130,7 @@ impl Dispatcher<'_> {
             self.ctx.first_key_hash = None;
         }
         admit(&mut self.ctx, source, command, args)?;
+        watch_save(&mut self.ctx);
         if self.ctx.keyspace.tier().is_some() {
             fetch_now(&mut self.ctx, self.eviction, command, args)?;
         }

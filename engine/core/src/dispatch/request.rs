@@ -6,11 +6,11 @@ use super::checks::redirect::check_redirect;
 use super::checks::rules::check_rules;
 use super::checks::slots::{check_slots, serves_only_key};
 use super::checks::{
-    Refusal, Source, admit_client, admit_tested_client, check_maxmemory, has_special_mode,
+    Refusal, Source, admit_client, admit_tested_client, check_memory, has_special_mode,
 };
 use super::postpone::postpone;
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
-use super::request_info::runs_queue;
+use super::request_info::{effective_flags, runs_queue};
 use super::{Dispatcher, Flow};
 use crate::blocking::{classify_reply, note_reply_start};
 use crate::client::{Awaited, SessionFlags};
@@ -172,13 +172,14 @@ impl Dispatcher<'_> {
         self.run_in_special_mode(flags, command, args)
     }
 
-    /// Applies `maxmemory` to a request, and then [`Self::wait_for_values`]. `None` if the request can run now.
+    /// Applies the limit of memory to a request, and then [`Self::wait_for_values`]. `None` if the request can run now.
     #[inline(always)]
     fn make_room_and_fetch(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
-        if self.ctx.config.memory.maxmemory.bytes > 0
-            && let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args)
-        {
-            return Some(refuse(&mut self.ctx, command, &error));
+        if self.ctx.config.limits_memory() {
+            let flags = effective_flags(&self.ctx, command, args);
+            if let Err(error) = check_memory(&mut self.ctx, self.eviction, flags, command, args) {
+                return Some(refuse(&mut self.ctx, command, &error));
+            }
         }
         self.ctx.keyspace.tier()?;
         self.wait_for_values(command, args)

@@ -3,6 +3,7 @@
 use super::commands::Usage;
 use crate::admin::{InfoFields, View, gauge, human, ratio};
 use crate::stats::Gauge;
+use dovetail_seam::host::Headroom;
 
 /// Writes the `memory` section of INFO: memory use by purpose, and the allocator's statistics.
 pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -11,6 +12,9 @@ pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
     scripts(view, out);
     allocator(view, &usage, out);
     buffers(view, &usage, out);
+    if let Some(headroom) = view.headroom {
+        free(headroom, out);
+    }
 
     for (purpose, bytes) in usage.purposes() {
         out.put(format_args!("mem_for_{purpose}"), bytes);
@@ -54,6 +58,14 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let of_dataset = percent(usage.dataset(), usage.since_startup());
     out.put("used_memory_dataset_perc", of_dataset);
     out.put_size("total_system_memory", facts.total_system_memory);
+}
+
+/// Writes the figures by which the server cancels saves, disconnects clients and refuses writes.
+fn free(headroom: Headroom, out: &mut InfoFields) {
+    out.put("headroom_limit", headroom.limit());
+    out.put("headroom_free", headroom.free());
+    out.put("headroom_unclaimed", headroom.unclaimed());
+    out.put("headroom_reserve", headroom.reserve());
 }
 
 /// Writes the INFO fields about the number and the memory of scripts and functions.

@@ -1,8 +1,9 @@
-//! Memory management: what counts towards `maxmemory`, active defragmentation, lazy freeing, trimming, and the MEMORY command.
+//! Memory management: what counts towards `maxmemory`, the hard limit of a container, active defragmentation, lazy freeing, trimming, and the MEMORY command.
 
 mod accounting;
 pub(crate) mod commands;
 mod defrag;
+mod hard_limit;
 pub(crate) mod info;
 mod lazyfree;
 mod trim;
@@ -12,6 +13,7 @@ pub(crate) use accounting::{
 };
 pub(crate) use commands::{Usage, bytes_of, string_capacity};
 pub(crate) use defrag::Defrag;
+pub(crate) use hard_limit::{CONTAINER_FULL, HardLimit};
 pub(crate) use lazyfree::{
     free_all_now, free_discarded, free_memory, has_memory_to_free, is_worth_waiting_for,
 };

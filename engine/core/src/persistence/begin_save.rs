@@ -4,8 +4,9 @@
 
 use super::caches::Caches;
 use super::forkless::{Route, Slices};
+use super::give_way::Standing;
 use super::save::SaveContext;
-use super::save_method::{Alternative, purge_if_short};
+use super::save_method::Alternative;
 use super::state::{PersistenceState, RunningSave, SavedBy, folder};
 use super::transfer_file::{Attempt, TransferFile, check_room_for_transfer, transfer_save};
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
@@ -13,13 +14,13 @@ use crate::replication::SnapshotParts;
 use crate::server_state::Budget;
 use bytes::Bytes;
 use dovetail_base::Micros;
-use dovetail_config::{Config, Permission, SnapshotMethod};
+use dovetail_config::{Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Compression, Target, WriteChecksum, Writer};
 use dovetail_seam::disk::Disk;
 use dovetail_seam::error::SeamError;
-use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
+use dovetail_seam::host::{ChildProgress, Headroom, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
 use std::rc::Rc;
@@ -130,7 +131,6 @@ impl PersistenceState {
             return Err(error.clone().into());
         }
         self.make_room_for_save(purpose, context.config, context.host);
-        purge_if_short(context.host);
         let save = self.store.begin_save(context.now, purpose);
         let mut save: Save = save?;
         debug_assert_eq!(
@@ -240,10 +240,10 @@ impl PersistenceState {
     ) -> Result<String, SeamError> {
         let save = transfer_save(self, context.config, context.now);
         let streamed = Destination::Replicas(&save);
-        purge_if_short(context.host);
 
-        // A child can wait for replicas without harm, unless it keeps replaced values in the cold store meanwhile.
-        if options.cold.is_none() {
+        // A child can wait for replicas without harm, unless writers wait for it, or it keeps replaced values in the cold store.
+        let standing = self.cancellations.next_standing(context.now.monotonic);
+        if standing == Standing::Watched && options.cold.is_none() {
             let method = context.config.persistence.snapshot_method;
             if method == SnapshotMethod::Fork {
                 return self.begin_in_child(streamed, context, options);
@@ -350,9 +350,14 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, SeamError> {
+        // Pages that the allocator keeps cannot be returned once a child shares them. This purges them if memory is short.
+        let _headroom = Headroom::measure(context.host);
         let (stopped_us, pid) = fork(to, context, options)?;
         self.note_fork(stopped_us);
         context.keyspace.set_forked(true);
+        if self.cancellations.next_standing(context.now.monotonic) == Standing::Watched {
+            context.host.watch_child();
+        }
         Ok(self.track(SavedBy::Child(pid), to, context, options))
     }
 
@@ -375,7 +380,6 @@ impl PersistenceState {
 
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
-        let stats = context.host.process_stats();
         let mut slices = Slices::begin(
             save.purpose,
             keyspace,
@@ -383,9 +387,11 @@ impl PersistenceState {
             options,
             writer,
             file,
-            &stats,
+            context.host,
         );
         slices.route = route;
+        let space = self.disk.borrow_mut().space(&folder(context.config));
+        slices.is_file_in_memory = route == Route::File && space.is_ok_and(|it| it.is_in_memory);
         Ok(self.track(SavedBy::Slices(Box::new(slices)), to, context, options))
     }
 
@@ -407,14 +413,7 @@ impl PersistenceState {
             SavedBy::Slices(_) => "in slices, without a child process".to_owned(),
         };
 
-        // Only a child that `auto` has chosen can be replaced by slices. On a tmpfs, its file may be what takes the memory,
-        // and slices would need their copies on top of that file.
-        let is_watched = matches!(by, SavedBy::Child(_))
-            && context.config.persistence.snapshot_method == SnapshotMethod::Auto
-            && to.file().is_none_or(|save| {
-                save.format == persistence::Format::Rdb && !self.are_files_in_memory(context.config)
-            });
-
+        self.cancellations.on_save_begun(context.now.monotonic);
         self.saves_begun += 1;
         self.running = Some(RunningSave {
             save: match to {
@@ -427,17 +426,11 @@ impl PersistenceState {
             changes: context.keyspace.change_count(),
             keys: context.keyspace.iter().map(|db| db.len() as u64).sum(),
             facts: ChildProgress::default(),
-            next_memory_check: is_watched.then_some(context.now.monotonic),
+            standing: self.cancellations.next_standing(context.now.monotonic),
             written_at: None,
             _cold: options.cold.clone(),
         });
         name
-    }
-
-    /// Whether `dir` is on a file system such as tmpfs.
-    fn are_files_in_memory(&self, config: &Config) -> bool {
-        let space = self.disk.borrow_mut().space(&folder(config));
-        space.is_ok_and(|space| space.is_in_memory)
     }
 
     /// Counts a fork, which has stopped this process for `stopped_us` microseconds.
@@ -466,14 +459,18 @@ impl PersistenceState {
         }
     }
 
-    /// Whether writes must wait, because the buffers of a save in slices are full.
+    /// Whether writes must wait, because the running save has no room for the values that they would change.
     #[inline]
     #[must_use]
     pub(crate) fn is_save_full(&self) -> bool {
-        match self.running.as_ref().map(|running| &running.by) {
-            Some(SavedBy::Slices(slices)) => slices.is_full(),
-            Some(SavedBy::Child(_)) | None => false,
-        }
+        self.running.as_ref().is_some_and(RunningSave::is_full)
+    }
+
+    /// Whether writes wait until the running save has ended, because it has had to give way to them too often.
+    #[must_use]
+    pub(crate) fn is_save_last_resort(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.standing == Standing::HoldsWriters)
     }
 
     /// The running save, if the event loop writes it in slices.

@@ -1,6 +1,5 @@
 //! BGSAVE and BGREWRITEAOF: begins and ends RDB snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
 
-use super::child_watch::watch_child;
 use super::save::{FinishedSave, SaveContext};
 use super::schedule::DueSave;
 use super::state::{PersistenceState, RunningSave};
@@ -44,12 +43,15 @@ pub(crate) fn start_save(ctx: &mut ServerCtx<'_>, purpose: SaveKind) -> Result<(
 /// Cancels the running save, which has not failed, and begins a new one of the same kind. Replicas that have waited for the old one
 /// are disconnected, and ask again.
 #[cold]
-pub(super) fn begin_save_again(server: &mut ServerState) {
+fn begin_save_again(server: &mut ServerState) {
     let mut ctx = server.ctx();
     let (persistence, mut context) = save_context(&mut ctx);
     let running = persistence.running_save();
     let purpose = running.and_then(|running| Some(running.save.as_ref()?.purpose));
     persistence.cancel_save(&mut context);
+    persistence
+        .cancellations
+        .on_attempt_ended(context.now.monotonic);
 
     // At once, or a script that waits for the end of BGSAVE would take the old file for the new one. An error is logged already.
     if let Some(purpose) = purpose {
@@ -172,19 +174,33 @@ pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
     Some(ended)
 }
 
-/// Gives the running snapshot a part of its share early, if the clients have kept it waiting for long, or watches the memory of
-/// its child. Call it between turns.
+/// Watches the memory of the running snapshot, and gives it a part of its share early if the clients have kept it waiting for
+/// long. Call it between turns.
 ///
 /// Its buffers hold only a little of the dataset. With one slice in each iteration, the disk would be idle for most of a long one.
 #[inline]
 pub(crate) fn feed_snapshot(server: &mut ServerState) {
+    watch_memory(server);
     let Some(last_slice) = server.persistence.slices_mut().map(|it| it.early.last()) else {
-        return watch_child(server);
+        return;
     };
     let now = server.latest_time().monotonic;
     if now.minus(server.now.monotonic) >= LONG_ITERATION && now.minus(last_slice) >= FEED_PERIOD {
         run_early_slice(server, now);
     }
+}
+
+#[inline]
+fn watch_memory(server: &mut ServerState) {
+    let (keyspace, host) = (&mut server.keyspace, &mut *server.host);
+    server
+        .persistence
+        .watch_save(keyspace, host, server.now.monotonic);
+}
+
+fn may_begin_again(server: &ServerState) -> bool {
+    let running = server.persistence.running_save();
+    running.is_some_and(RunningSave::may_begin_again)
 }
 
 #[cold]
@@ -218,12 +234,8 @@ fn run_early_slice(server: &mut ServerState, now: Micros) {
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
-    watch_child(server);
-    if server
-        .persistence
-        .slices_mut()
-        .is_some_and(|slices| slices.is_given_up())
-    {
+    watch_memory(server);
+    if may_begin_again(server) {
         begin_save_again(server);
     }
 
@@ -259,7 +271,7 @@ pub(crate) fn release_writers(server: &mut ServerState) {
 /// When [`write_snapshot_slice`] or [`release_writers`] has work next.
 #[inline]
 pub(crate) fn next_snapshot_step(server: &ServerState) -> Micros {
-    if may_release_writers(server) {
+    if may_release_writers(server) || may_begin_again(server) {
         return AT_ONCE;
     }
     server.persistence.next_slice().unwrap_or(NEVER)

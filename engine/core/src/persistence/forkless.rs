@@ -7,6 +7,7 @@
 //! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
 //! are captured. 2. the file has its final name only when it is complete. 3. writers wait while the buffers, without
 //! their largest value, exceed their limit and the `spare_room`. Nothing waits for a stalled disk except writers, and the cancelling of a save.
+//! 4. changes that cannot wait fill the buffers only up to a ceiling. Beyond it, the snapshot is lost, and gives way (`give_way`).
 //! Not here: when a slice runs, and for how long (`bgsave`); replicas that stop reading (`replication::primary::transfer`).
 
 mod encoder;
@@ -14,7 +15,7 @@ mod encoder;
 use super::caches::Caches;
 use super::early_slices::EarlySlices;
 use super::sending::Sending;
-use super::spare_room::{Buffers, OTHER_BUFFER_BYTES, SpareRoom};
+use super::spare_room::{Buffers, SpareRoom};
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::replication::SavedBacklog;
 use crate::server_state::Budget;
@@ -27,7 +28,7 @@ use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, Scanned};
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::error::SeamError;
-use dovetail_seam::host::{ChildEnd, ChildProgress, Host, ProcessStats};
+use dovetail_seam::host::{ChildEnd, ChildProgress, Claim, Headroom, Host};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces};
 use encoder::{Encoded, Encoder};
@@ -46,26 +47,26 @@ const BATCHES_IN_BUFFERS: usize = 4;
 const BUFFER_SHARE: usize = 16;
 const USUAL_LIMIT_MIN: u64 = 8 << 20;
 /// The limit when no memory is free.
-const LIMIT_MIN: u64 = (BATCHES_IN_BUFFERS * QUIET_BATCH_BYTES) as u64;
+const LIMIT_MIN: usize = BATCHES_IN_BUFFERS * PIECE_BYTES;
+/// Writers that wait for room fill the buffers up to this many times their limit, because the last write crosses it.
+const LIMITS_IN_FULL_BUFFERS: usize = 2;
 /// A snapshot is given up when writers or replicas have waited this long for one write to the disk.
 const STALL_MAX: Micros = Micros::from_secs(10);
 
 /// The limit of the buffers, in bytes, for a snapshot that begins now. It is better that writers wait than that they get the
 /// server killed, so the buffers take at most half of the free memory.
-fn buffer_limit(stats: &ProcessStats) -> usize {
-    let mut limit = (stats.used_memory / BUFFER_SHARE as u64).max(USUAL_LIMIT_MIN);
-    if stats.available_memory > 0 {
-        let free = (stats.available_memory).saturating_sub(stats.rss + OTHER_BUFFER_BYTES);
-        limit = limit.min((free / 2).max(LIMIT_MIN));
-    }
-    usize::try_from(limit).unwrap_or(usize::MAX)
+fn buffer_limit(host: &mut dyn Host) -> usize {
+    let usual = (host.used_memory() / BUFFER_SHARE as u64).max(USUAL_LIMIT_MIN);
+    let free = Headroom::measure(host).map_or(u64::MAX, |it| it.spare(Claim::SaveBuffers));
+    let limit = usize::try_from(usual.min(free / 2)).unwrap_or(usize::MAX);
+    limit.max(LIMIT_MIN)
 }
 
-/// Whether the values of one write can exceed the limit: that takes much memory outside of the records. The margin covers what is only estimated.
-fn may_exceed_limit(keyspace: &Keyspace, stats: &ProcessStats) -> bool {
+/// Whether the values of one write can exceed the `limit`: that takes much memory outside of the records. The margin covers what is only estimated.
+fn may_exceed_limit(keyspace: &Keyspace, used_memory: u64, limit: usize) -> bool {
     let in_records: usize = keyspace.iter().map(|db| db.store().total_memory()).sum();
-    let outside = stats.used_memory.checked_sub(in_records as u64);
-    outside.is_none_or(|outside| outside > buffer_limit(stats) as u64 / 2)
+    let outside = used_memory.checked_sub(in_records as u64);
+    outside.is_none_or(|outside| outside > limit as u64 / 2)
 }
 
 /// How far a snapshot has come.
@@ -77,7 +78,7 @@ enum Stage {
     Captured,
     /// All data have been passed to the disk thread.
     HandedOver,
-    /// The snapshot is given up because the disk stalls. It ends when the running write returns.
+    /// The snapshot is given up, because the disk stalls or memory has run out. It ends when the running write returns.
     Abandoned,
 }
 
@@ -108,6 +109,8 @@ pub(super) struct Slices {
     /// Packs the data and writes the file, in the background.
     file: Box<dyn BackgroundSave>,
     pub(super) route: Route,
+    /// Whether its file is on a file system such as tmpfs.
+    pub(super) is_file_in_memory: bool,
     /// See [`PersistenceState::copied_bytes_max`](super::state::PersistenceState::copied_bytes_max).
     pub(super) copied_bytes_max: Option<usize>,
     spare_room: SpareRoom,
@@ -159,25 +162,30 @@ impl Slices {
         options: &SnapshotOptions,
         mut writer: Writer<Pieces>,
         file: Box<dyn BackgroundSave>,
-        stats: &ProcessStats,
+        host: &mut dyn Host,
     ) -> Self {
+        let limit = buffer_limit(host);
+        let copied_bytes_max =
+            may_exceed_limit(keyspace, host.used_memory(), limit).then_some(limit);
+
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
         let checkpoint = options.is_checkpoint.then(|| {
             let Ok(()) = CheckpointWriter::write_head(&mut writer, keyspace);
             CheckpointWriter::begin(keyspace).expect("the store has checkpoints")
         });
 
-        let encoded = Encoded::new(writer, checkpoint, keyspace, options, buffer_limit(stats));
+        let encoded = Encoded::new(writer, checkpoint, keyspace, options, limit);
         let encoder = Rc::new(Encoder(RefCell::new(encoded)));
 
         if options.parts.keys {
             let capture: Rc<dyn DatasetCapture> = Rc::<Encoder>::clone(&encoder);
             keyspace.begin_capture(&capture);
         }
-        Self {
+        let slices = Self {
             encoder,
             route: Route::File,
-            copied_bytes_max: may_exceed_limit(keyspace, stats).then(|| buffer_limit(stats)),
+            is_file_in_memory: false,
+            copied_bytes_max,
             spare_room: SpareRoom::default(),
             is_value_awaited: false,
             file,
@@ -189,14 +197,41 @@ impl Slices {
             stage: Stage::Capturing,
             waits_for_store: false,
             writing_bytes: 0,
-            batch_bytes: QUIET_BATCH_BYTES,
+            batch_bytes: QUIET_BATCH_BYTES.min(limit / BATCHES_IN_BUFFERS),
             stalled_since: None,
             peak_bytes: 0,
             key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
             next_slice: Micros(0),
             early: EarlySlices::default(),
             write_error: None,
+        };
+        if let Some(headroom) = Headroom::measure(host) {
+            slices.allow_copies(headroom.spare(Claim::Save));
         }
+        slices
+    }
+
+    /// Sets the ceiling for changes that cannot wait, when the process has `spare` bytes left. They may grow the dataset as much
+    /// as the buffers, so these get half.
+    pub(super) fn allow_copies(&self, spare: u64) {
+        let encoded = &mut *self.encoder.0.borrow_mut();
+        let half = usize::try_from(spare / 2).unwrap_or(usize::MAX);
+        let room = half.max(LIMITS_IN_FULL_BUFFERS * LIMIT_MIN);
+        encoded.set_room(room);
+    }
+
+    /// Whether a change has reached that ceiling, so that its old value is missing.
+    pub(super) fn has_overrun(&self) -> bool {
+        self.encoder.0.borrow().has_overrun
+    }
+
+    /// Whether giving the snapshot up would free more memory than any snapshot needs.
+    pub(super) fn holds_much_memory(&self, keyspace: &Keyspace) -> bool {
+        // The size of a flushed database is known only in part, until its large values have been weighed.
+        let holds_much = self.is_file_in_memory
+            || keyspace.flushed_memory() > 0
+            || self.buffered_bytes() > LIMITS_IN_FULL_BUFFERS * LIMIT_MIN;
+        self.stage == Stage::Capturing && holds_much
     }
 
     /// The bytes that wait for the disk or the replicas.
@@ -248,16 +283,16 @@ impl Slices {
     }
 
     /// Gives the snapshot up and frees its buffers if the disk has held up writers for [`STALL_MAX`], or the replicas
-    /// that read its file. Returns the reason then.
+    /// that read its file. `is_awaited` says that either wait for it as a whole. Returns the reason then.
     pub(super) fn abandon_if_stalled(
         &mut self,
         now: Micros,
         keyspace: &mut Keyspace,
-        is_for_replicas: bool,
+        is_awaited: bool,
     ) -> Option<String> {
         let is_writing = self.route == Route::File
             && (self.writing_bytes > 0 || self.stage == Stage::HandedOver);
-        let is_awaited = is_for_replicas || self.is_full() || keyspace.is_capture_awaited();
+        let is_awaited = is_awaited || keyspace.is_capture_awaited();
         if !is_writing || !is_awaited {
             self.stalled_since = None;
             return None;
@@ -266,18 +301,27 @@ impl Slices {
             return None;
         }
 
-        keyspace.end_capture();
-        self.encoder.0.borrow_mut().discard();
-        self.stage = Stage::Abandoned;
+        self.abandon(keyspace);
         let secs = STALL_MAX.as_secs();
         Some(format!(
             "the disk has taken no data for {secs} seconds, and clients had to wait for it"
         ))
     }
 
-    /// Whether [`Self::abandon_if_stalled`] has given the snapshot up, and the disk has answered since.
-    pub(super) fn is_given_up(&self) -> bool {
-        self.stage == Stage::Abandoned && self.writing_bytes == 0
+    /// Gives the snapshot up, and frees its buffers.
+    pub(super) fn abandon(&mut self, keyspace: &mut Keyspace) {
+        keyspace.end_capture();
+        self.encoder.0.borrow_mut().discard();
+        self.stage = Stage::Abandoned;
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.stage == Stage::Abandoned
+    }
+
+    /// Whether the disk thread has a batch.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.writing_bytes > 0
     }
 
     /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
@@ -306,12 +350,13 @@ impl Slices {
         keyspace: &mut Keyspace,
         goes_on: &mut dyn FnMut() -> bool,
     ) {
-        self.batch_bytes =
-            budget.batch_bytes(QUIET_BATCH_BYTES, self.buffer_limit() / BATCHES_IN_BUFFERS);
+        let most = self.buffer_limit() / BATCHES_IN_BUFFERS;
+        self.batch_bytes = budget.batch_bytes(QUIET_BATCH_BYTES.min(most), most);
         self.waits_for_store = false;
-        if self.next_slice().is_some_and(|due| due <= now)
-            && self.encoder.0.borrow().failure.is_none()
-        {
+        if self.next_slice().is_some_and(|due| due <= now) && self.is_capturing() {
+            // The scan waits for room by itself. If a single element exceeds the ceiling, another attempt would not help.
+            let room = self.encoder.0.borrow_mut().lift_ceiling();
+
             // `key_delay_us` is a test aid (`rdb-key-save-delay`): it ends the slice after one
             // step, and postpones the next slice.
             let steps = self.steps();
@@ -328,6 +373,7 @@ impl Slices {
                 self.write_keys(keyspace, &mut goes_on)
             };
 
+            self.encoder.0.borrow_mut().set_room(room);
             self.waits_for_store = scanned == Scanned::Waiting;
             self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));
             if scanned == Scanned::End {
@@ -499,7 +545,8 @@ impl Slices {
 
     /// Whether records are left to capture, and no error has ended the snapshot. Only [`Self::poll`] may complete its file.
     pub(super) fn is_capturing(&self) -> bool {
-        self.stage == Stage::Capturing && self.encoder.0.borrow().failure.is_none()
+        let encoded = self.encoder.0.borrow();
+        self.stage == Stage::Capturing && encoded.failure.is_none() && !encoded.has_overrun
     }
 
     /// Whether the values that the file names in the store are durable.

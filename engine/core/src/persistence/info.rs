@@ -61,6 +61,7 @@ fn child(view: &View<'_, '_>, out: &mut InfoFields) {
         "total_save_held_writes_ms",
         persistence.writes_held_for.0 / 1000,
     );
+    out.put("total_saves_begun_again", persistence.cancellations.total);
 }
 
 /// Writes the `rdb_*` fields: the last and the running snapshot, and the last load.

@@ -6,6 +6,7 @@
 //! - A snapshot is written by a child process, or in time slices by the event loop. Before a record changes,
 //!   `dovetail_memory::capture` passes the old version to a snapshot in slices. Writers wait while its buffers are full,
 //!   so for slow replicas it continues in a file (`transfer_file`).
+//! - A save never exhausts the memory. It is cancelled, and begins again (`give_way`).
 //! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
 //!   one is complete. A separate file records which AOF is complete.
 //! - Closing the AOF cancels an unfinished hot backup.
@@ -20,13 +21,13 @@ mod begin_save;
 mod bgsave;
 mod caches;
 mod checkpoint;
-mod child_watch;
 pub(crate) mod commands;
 mod copies;
 mod early_slices;
 mod erasure;
 mod exit;
 mod forkless;
+mod give_way;
 mod held_writes;
 mod history;
 pub(crate) mod info;
@@ -60,9 +61,9 @@ pub(crate) use bgsave::{
     start_save, write_snapshot_slice,
 };
 pub(crate) use checkpoint::write_back_slice;
-pub(crate) use child_watch::{is_child_check_due, watch_child};
 pub(crate) use erasure::erase_slice;
 pub(crate) use exit::{is_all_in_aof, prepare_shutdown};
+pub(crate) use give_way::watch_save;
 pub(crate) use held_writes::HeldWrites;
 pub(crate) use history::keep_history;
 pub(crate) use load::end::record_expired;
@@ -71,7 +72,6 @@ pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
 pub(crate) use save::{FinishedSave, report_listpack_form};
-pub(crate) use save_method::free_memory;
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside, keep_room_for_aof};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};

@@ -3,7 +3,7 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::caches::Caches;
-use super::save_method::purge_if_short;
+use super::give_way::Standing;
 use super::state::{PersistenceState, RunningSave, SYNC_BYTES, SaveHistory, SavedBy};
 use super::transfer_file::TransferFile;
 use super::write_dataset::{SnapshotOptions, write_file};
@@ -18,7 +18,7 @@ use dovetail_dataset::rdb::{Compression, Format, ListpackForm, WriteChecksum, Wr
 use dovetail_lua::Functions;
 use dovetail_seam::cold::CheckpointEnd;
 use dovetail_seam::error::SeamError;
-use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
+use dovetail_seam::host::{ChildEnd, Headroom, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
 use std::rc::Rc;
@@ -238,7 +238,8 @@ impl PersistenceState {
     /// Writes the snapshot file in this process, and lets the backend install it.
     fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         self.make_room_for_save(SaveKind::Snapshot, context.config, context.host);
-        purge_if_short(context.host);
+        // A file on a tmpfs cannot use the pages that the allocator keeps. This purges them if memory is short.
+        let _headroom = Headroom::measure(context.host);
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
         let mut save = save.map_err(|error| error.to_string())?;
         // The other members would take one long sync of the whole file for a stalled disk.
@@ -278,6 +279,11 @@ impl PersistenceState {
         };
         let running = self.running.take()?;
         context.keyspace.set_forked(false);
+        self.cancellations.on_save_ended();
+        if running.standing == Standing::HoldsWriters {
+            let held = context.now.monotonic.minus(running.since);
+            self.writes_held_for = self.writes_held_for.plus(held);
+        }
 
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
             self.replay_cost.on_base_installed();
@@ -313,6 +319,7 @@ impl PersistenceState {
             return;
         };
         let (purpose, is_for_replicas) = (running.purpose(), running.is_for_replicas());
+        let is_awaited = is_for_replicas || running.is_full();
         let SavedBy::Slices(slices) = &mut running.by else {
             return;
         };
@@ -321,7 +328,7 @@ impl PersistenceState {
         let waited = slices.adapt_room(now, context.keyspace, context.host);
         self.writes_held_for = self.writes_held_for.plus(waited);
 
-        let Some(why) = slices.abandon_if_stalled(now, context.keyspace, is_for_replicas) else {
+        let Some(why) = slices.abandon_if_stalled(now, context.keyspace, is_awaited) else {
             return;
         };
         if is_for_replicas {
@@ -349,6 +356,17 @@ impl PersistenceState {
             };
             running.facts = facts;
             let end = end?;
+            if let ChildEnd::OutOfMemory(headroom) = end
+                && running.standing == Standing::Watched
+            {
+                self.give_way(
+                    headroom,
+                    context.keyspace,
+                    context.host,
+                    context.now.monotonic,
+                );
+                return None;
+            }
             let Some(save) = running.save.clone() else {
                 return Some(end);
             };

@@ -13,6 +13,7 @@ use super::checkpoint::CheckpointState;
 use super::copies::Copies;
 use super::erasure::ErasureState;
 use super::forkless::{Route, Slices};
+use super::give_way::{Cancellations, Standing};
 use super::history::HistoryState;
 use super::load::LoadState;
 use super::replay_cost::ReplayCost;
@@ -142,8 +143,7 @@ pub(crate) struct RunningSave {
     pub(super) keys: u64,
     /// The last known progress.
     pub(super) facts: ChildProgress,
-    /// When the memory that its child takes is checked next. `None` if it is not watched.
-    pub(super) next_memory_check: Option<Micros>,
+    pub(super) standing: Standing,
     /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
     pub(super) written_at: Option<Micros>,
     /// Keeps the cold values in their store until the save has ended.
@@ -230,9 +230,8 @@ pub(crate) struct PersistenceState {
     pub(super) last_fork_us: u64,
     /// Number of forks since the start or CONFIG RESETSTAT.
     pub(super) forks: u64,
-    /// When a child was last cancelled for lack of memory.
-    pub(super) child_cancelled_at: Option<Micros>,
-    /// For how long saves in slices have held back writes, since the start.
+    pub(super) cancellations: Cancellations,
+    /// For how long saves have held back writes, since the start.
     pub(super) writes_held_for: Micros,
     /// Number of background saves that have begun. It also serves as the id of the latest one.
     pub(super) saves_begun: u64,
@@ -309,7 +308,7 @@ impl PersistenceState {
             load: LoadState::default(),
             last_fork_us: 0,
             forks: 0,
-            child_cancelled_at: None,
+            cancellations: Cancellations::default(),
             writes_held_for: Micros(0),
             saves_begun: 0,
             reported_format: None,

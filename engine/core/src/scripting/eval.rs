@@ -34,6 +34,7 @@ use dovetail_lua::{
     ScriptOutcome, ScriptRun, Yield,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
+use dovetail_seam::host::{Claim, Headroom};
 use dovetail_seam::host::{Conversation, DebugFork};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::replication::ChangeTargets;
@@ -309,7 +310,7 @@ impl Dispatcher<'_> {
         let db = self.ctx.db;
 
         let declared = self.ctx.server.scripts.declared_by(&run.callee);
-        let is_limited = self.ctx.config.memory.maxmemory.bytes != 0 && !declared.allow_oom;
+        let is_limited = self.ctx.config.limits_memory() && !declared.allow_oom;
         // A script that declares flags is limited to one hash slot, unless it opts out.
         let slots = if declared.any && !declared.allow_cross_slot_keys {
             ScriptSlots::one_of(args, run.keys)
@@ -856,4 +857,13 @@ fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
         .free_bytes
         .set(usize::try_from(free).unwrap_or(usize::MAX));
     buffers.budget_steps.set(usize::try_from(limits.steps).ok());
+    buffers.limit_growth(spare_for_script(ctx));
+}
+
+/// The memory that the process has left for a script. `None` if the script has no budget, or the host does not know.
+pub(super) fn spare_for_script(ctx: &mut ServerCtx<'_>) -> Option<u64> {
+    if ctx.limits().memory == u64::MAX {
+        return None;
+    }
+    Some(Headroom::measure(ctx.host)?.spare(Claim::Command))
 }

@@ -205,6 +205,7 @@ fn change<T>(
     let mut loader = Loader {
         is_replay: ctx.replays_records(),
         budget_bytes: usize::try_from(ctx.limits().memory).ok(),
+        spare_bytes: super::eval::spare_for_script(ctx),
         settings: ApiSettings::of(ctx.config),
         log: &mut |level, line| ctx.host.log(log_event::SCRIPT_LINE.at(level), line),
     };

@@ -23,6 +23,11 @@ pub(crate) struct Multi {
 }
 
 impl Multi {
+    /// The size of the queued commands that may add data, in bytes.
+    pub(crate) const fn write_bytes(&self) -> usize {
+        self.write_bytes
+    }
+
     /// Memory of the queue in bytes.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {

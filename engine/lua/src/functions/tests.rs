@@ -18,6 +18,7 @@ fn load(functions: &mut Functions, source: &str, replaces: bool) -> String {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        spare_bytes: None,
         settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };
@@ -31,6 +32,7 @@ fn restore(functions: &mut Functions, sources: &[String], policy: RestorePolicy)
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        spare_bytes: None,
         settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };

@@ -162,6 +162,7 @@ fn load(functions: &mut Functions, name: &str, code: &str) {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: Some(1 << 20),
+        spare_bytes: None,
         settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };

@@ -104,6 +104,7 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
     let mut loader = Loader {
         is_replay: false,
         budget_bytes: None,
+        spare_bytes: None,
         settings: ApiSettings::default(),
         log: &mut |_, _| {},
     };

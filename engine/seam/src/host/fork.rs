@@ -1,6 +1,6 @@
 //! Forked child processes: for snapshots and AOF rewrites, and for SCRIPT DEBUG.
 
-use super::HostError;
+use super::{Headroom, HostError};
 use crate::disk::Disk;
 use crate::error::{ErrorKind, SeamError};
 use dovetail_base::{ConnId, Micros, Now};
@@ -88,6 +88,8 @@ pub enum ChildEnd {
     Killed(i32),
     /// An operator has ended the child on purpose with SIGUSR1, which has this number on the host.
     Cancelled(i32),
+    /// Memory has run out, and the child was killed: by the host, which has seen these figures, or by the kernel.
+    OutOfMemory(Option<Headroom>),
 }
 
 impl ChildEnd {
@@ -100,6 +102,10 @@ impl ChildEnd {
             Self::Killed(signal) | Self::Cancelled(signal) => {
                 let message = format!("the child was killed by signal {signal}");
                 Some(SeamError::new(ErrorKind::Io, message))
+            }
+            Self::OutOfMemory(_) => {
+                let message = "the child was killed, because memory has run out";
+                Some(SeamError::new(ErrorKind::Exhausted, message))
             }
         }
     }
@@ -220,6 +226,9 @@ pub trait ForkHost {
     fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         (ChildProgress::default(), None)
     }
+    /// Asks the host to kill the child as soon as [`super::Claim::Save`] has no memory to spare, which the engine cannot see
+    /// in the middle of a command. The child then ends as [`ChildEnd::OutOfMemory`].
+    fn watch_child(&mut self) {}
     /// Kills the child, if there is one, and waits until it has ended.
     fn kill_child(&mut self) {}
     /// Forks a debug child: a process in which `client` debugs a script without changing the server. There can be

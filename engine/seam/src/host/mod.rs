@@ -1,12 +1,13 @@
 //! The seam between the engine and its process: log, signals, allocator, children, listeners, configuration file.
 //!
 //! [`Host`] is the sum of six traits. Their default methods are those of an engine without a process, so a host
-//! implements only what it has. Calls are synchronous, and short unless stated otherwise. The engine calls the host at
-//! most once in an iteration, never for each command.
+//! implements only what it has. Calls are synchronous, and short unless stated otherwise. Only the clocks and the
+//! figures of memory are read as often as once for each command.
 
 mod allocator;
 mod config;
 mod fork;
+mod headroom;
 mod log;
 mod network;
 mod process;
@@ -18,6 +19,7 @@ pub use fork::{
     ChildEnd, ChildProgress, Conversation, DebugFork, DebugOutput, ForkHost, Job, Output,
     ProgressReporter,
 };
+pub use headroom::{Claim, Headroom, MemorySample};
 pub use log::LogHost;
 pub use network::{BusyNotice, Certificate, Lookup, NetworkHost, NoticeTexts, TlsCertificates};
 pub use process::{ProcessHost, ProcessInfo, ProcessStats, StopSignal};

@@ -1,6 +1,6 @@
 //! The process: signals, CPU and memory metrics, start and end.
 
-use super::HostError;
+use super::{HostError, MemorySample};
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
 
@@ -87,14 +87,17 @@ pub trait ProcessHost {
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats::default()
     }
-    /// [`ProcessStats::available_memory`] alone, which a host should know without a system call.
-    fn available_memory(&mut self) -> u64 {
-        self.process_stats().available_memory
-    }
-    /// The bytes of memory that this process and its children can still take before the system runs out, measured now. The page
-    /// cache counts as unused. `None` if that is not known.
-    fn unused_memory(&mut self) -> Option<u64> {
-        None
+    /// The figures for [`super::Headroom`], which the engine may need for each command. So a host that has to ask the kernel
+    /// repeats a recent sample.
+    fn memory_sample(&mut self) -> MemorySample {
+        let stats = self.process_stats();
+        MemorySample {
+            limit: stats.available_memory,
+            allocated: stats.used_memory,
+            resident: stats.rss,
+            unused: None,
+            is_new: true,
+        }
     }
     /// How many CPUs this process may use.
     fn cpus(&self) -> u32 {

@@ -16,7 +16,7 @@ use dovetail_base::{ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::host::{
     AllocatorHost, BusyNotice, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job,
-    LogHost, Lookup, NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
+    LogHost, Lookup, MemorySample, NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
 };
 use dovetail_seam::log_event::LogEvent;
 use std::cell::RefCell;
@@ -62,6 +62,7 @@ struct State {
     config_file: Option<PathBuf>,
     used_memory: u64,
     available_memory: u64,
+    cpu_percent: u64,
     unused_memory: Option<u64>,
     /// The signals that the engine has not taken yet.
     signals: Vec<StopSignal>,
@@ -116,6 +117,7 @@ impl SimProcess {
             config_file: None,
             used_memory: 0,
             available_memory: 0,
+            cpu_percent: 0,
             unused_memory: None,
             signals: Vec::new(),
             meter: None,
@@ -142,6 +144,11 @@ impl SimProcess {
     /// Sets how many bytes the machine seems to have.
     pub fn set_available_memory(&self, bytes: u64) {
         self.0.borrow_mut().available_memory = bytes;
+    }
+
+    /// Sets how much CPU time the process seems to have, in percent of one core.
+    pub fn set_cpu_percent(&self, percent: u64) {
+        self.0.borrow_mut().cpu_percent = percent;
     }
 
     /// Sets the memory that the process and its child can still take.
@@ -283,15 +290,25 @@ impl ProcessHost for SimHost {
     }
 
     fn process_stats(&mut self) -> ProcessStats {
+        let used_memory = self.used_memory();
+        let state = self.state();
         ProcessStats {
-            used_memory: self.used_memory(),
-            available_memory: self.state().available_memory,
+            used_memory,
+            available_memory: state.available_memory,
+            cpu_percent: state.cpu_percent,
             ..ProcessStats::default()
         }
     }
 
-    fn unused_memory(&mut self) -> Option<u64> {
-        self.state().unused_memory
+    fn memory_sample(&mut self) -> MemorySample {
+        let allocated = self.used_memory();
+        let state = self.state();
+        MemorySample {
+            limit: state.available_memory,
+            allocated,
+            unused: state.unused_memory,
+            ..MemorySample::default()
+        }
     }
 
     fn on_ready(&mut self, _config: &Config) {

@@ -12,6 +12,7 @@ use dovetail_tests::{Client, Server, Setup, each_poller, one_poller, until};
 use super::{MB, memory_field, peak_memory};
 
 const LIMIT: i64 = 256 * MB;
+const OK: &str = "+OK\r\n";
 
 /// Runs in the namespace before the server. It sets the limit `$1` for both versions of cgroups, and leaves the server one core.
 const PREPARE: &str = r#"
@@ -64,7 +65,7 @@ fn with_root_a_large_list_is_moved_and_read(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
 
     let migrate = format!("MIGRATE 127.0.0.1 {} jobs 0 600000", server.port());
-    source.client()?.expect(&migrate, "+OK\r\n")?;
+    source.client()?.expect(&migrate, OK)?;
     ensure!(client.say("LRANGE jobs 0 -1")?.elements().len() == len);
 
     client.send(&["DUMP", "jobs"])?;
@@ -80,10 +81,56 @@ fn with_root_a_large_list_is_moved_and_read(setup: &Setup) -> Result<()> {
 fn with_root_a_filter_may_take_most_of_the_memory(setup: &Setup) -> Result<()> {
     let server = start_in_container(setup)?;
     let mut client = server.client()?;
-    client.expect("BF.RESERVE seen 0.01 110000000", "+OK\r\n")?;
+    client.expect("BF.RESERVE seen 0.01 110000000", OK)?;
     client.expect("BF.ADD seen a", ":1\r\n")?;
     ensure!(client.say("BF.RESERVE more 0.01 110000000")?.is_error());
     Ok(())
+}
+
+fn with_root_a_runaway_script_gets_an_error(setup: &Setup) -> Result<()> {
+    let runaway =
+        "local pages = {} for page = 1, 1e4 do pages[page] = string.rep('x', 1e5) .. page end";
+    for maxmemory in ["0", "auto"] {
+        let server = start_in_container(setup)?;
+        let mut client = server.client()?;
+        client.expect(&format!("CONFIG SET maxmemory {maxmemory}"), OK)?;
+
+        let reply = client.call(&["EVAL", runaway, "0"])?;
+        ensure!(reply.text().contains("not enough memory"), "{reply}");
+        ensure_within_limit(&server)?;
+    }
+    Ok(())
+}
+
+fn with_root_a_full_container_refuses_writes_until_its_queue_is_drained(
+    setup: &Setup,
+) -> Result<()> {
+    const WORKER: &str = "return #redis.call('LPOP', 'jobs')";
+    let server = start_in_container(setup)?;
+    if !server.log().contains("will refuse writes") {
+        // With swap space, the kernel kills nothing at the limit.
+        return server
+            .log()
+            .contains("slow down")
+            .then_some(())
+            .context("no warning");
+    }
+
+    let mut client = server.client()?;
+    let job = "x".repeat(50_000);
+    let mut jobs = 0;
+    while !client.call(&["RPUSH", "jobs", &job])?.is_error() {
+        jobs += 1;
+        ensure!(jobs * 50_000 < LIMIT, "no write is refused");
+    }
+    ensure!(jobs * 50_000 > LIMIT / 2, "only {jobs} jobs fit");
+    ensure_within_limit(&server)?;
+
+    for _ in 0..200 {
+        let reply = client.call(&["EVAL", WORKER, "0"])?;
+        ensure!(reply.to_string().contains("50000"), "{reply}");
+    }
+    client.expect("SET later value", OK)
 }
 
 /// The bytes that the kernel holds for the peers of all sockets with this local port.
@@ -122,6 +169,10 @@ one_poller!(
     with_root_a_large_list_is_moved_and_read,
     #[ignore = "needs root or user namespaces"]
     with_root_a_filter_may_take_most_of_the_memory,
+    #[ignore = "needs root or user namespaces"]
+    with_root_a_runaway_script_gets_an_error,
+    #[ignore = "needs root or user namespaces"]
+    with_root_a_full_container_refuses_writes_until_its_queue_is_drained,
 );
 
 each_poller!(

@@ -25,6 +25,7 @@ use dovetail_command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_command::options::{db_indexes, is};
 use dovetail_command::rows::{ANY_STATE, PER_SHARD};
 use dovetail_resp::Args;
+use dovetail_seam::host::Headroom;
 use dovetail_seam::value_type::ModuleValue as _;
 
 pub(crate) const SPECS: &[ServerSpec] = &[row("info", -1, "1.0.0", ANY_STATE, info)
@@ -41,6 +42,8 @@ pub(crate) struct View<'a, 'c> {
     pub(crate) ctx: &'a ServerCtx<'c>,
     /// INFO fills this only for [`PROCESS_SECTIONS`].
     pub(crate) facts: ProcessStats,
+    /// The same. `None` also if the host does not know its memory.
+    pub(crate) headroom: Option<Headroom>,
     /// The certificates for encrypted connections.
     pub(crate) certificates: TlsCertificates,
 }
@@ -49,7 +52,11 @@ impl<'a, 'c> View<'a, 'c> {
     pub(crate) fn of(ctx: &'a mut ServerCtx<'c>) -> Self {
         let facts = facts(ctx);
         ctx.server.stats.note_memory(facts.used_memory, ctx.now);
-        Self::with_facts(ctx, facts)
+        let headroom = Headroom::measure(ctx.host);
+        Self {
+            headroom,
+            ..Self::with_facts(ctx, facts)
+        }
     }
 
     fn with_facts(ctx: &'a mut ServerCtx<'c>, facts: ProcessStats) -> Self {
@@ -58,6 +65,7 @@ impl<'a, 'c> View<'a, 'c> {
         Self {
             ctx,
             facts,
+            headroom: None,
             certificates,
         }
     }

@@ -49,8 +49,8 @@ use super::request_info::{
 use crate::client::{
     Awaited, PauseScope, Session, SessionFlags, Throttle, check_discovery_command, ends_handshake,
 };
-use crate::evict::{Eviction, OUT_OF_MEMORY};
-use crate::persistence::PersistenceRestriction;
+use crate::evict::{Eviction, out_of_memory_in_script};
+use crate::persistence::{PersistenceRestriction, watch_save};
 use crate::readiness;
 use crate::replication::{
     FailoverPhase, ReplicationId, ReplicationRestriction, awaits_members, check_publisher,
@@ -170,8 +170,7 @@ pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId, args: &A
         || request_awaits_snapshot(ctx, command, args)
 }
 
-/// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
-#[inline]
+/// Evicts keys for an imported change if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
 pub(crate) fn check_maxmemory(
     ctx: &mut ServerCtx<'_>,
     eviction: &mut Eviction,
@@ -271,7 +270,10 @@ pub(crate) fn admit_client(
 
     // Check the memory last, because this evicts keys: a command that is refused must not cause
     // that.
-    Ok(check_memory(ctx, eviction, request)?)
+    if ctx.config.limits_memory() && !ctx.server.is_unit_suspended() {
+        check_memory(ctx, eviction, request.any, command, args)?;
+    }
+    Ok(())
 }
 
 /// Checks that the client has logged in, unless the default user or the command needs no login.
@@ -543,19 +545,25 @@ fn check_confirmed(
     Ok(())
 }
 
-/// Evicts keys if memory is over `maxmemory`. Returns the OOM error if the command needs memory and none can be
-/// freed.
-fn check_memory(
+/// Makes room for a client's request with these `flags`, on a server that limits its memory. Returns the OOM error if the request
+/// needs memory and none can be freed.
+#[inline]
+pub(crate) fn check_memory(
     ctx: &mut ServerCtx<'_>,
     eviction: &mut Eviction,
-    request: RequestFlags,
+    flags: Flags,
+    command: CommandId,
+    args: &Args<'_>,
 ) -> Result<(), CmdError> {
-    if ctx.config.memory.maxmemory.bytes == 0 || ctx.server.is_unit_suspended() {
-        return Ok(());
+    if flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)) {
+        watch_save(ctx);
     }
-    eviction
-        .out_of_memory_error(ctx, request.any)
-        .map_or(Ok(()), Err)
+
+    let error = match ctx.config.memory.maxmemory.bytes {
+        0 => eviction.hard_limit_error(ctx, flags, command, args),
+        _ => eviction.out_of_memory_error(ctx, flags),
+    };
+    error.map_or(Ok(()), Err)
 }
 
 /// Whether this command must wait for a pause (such as CLIENT PAUSE) to end, even if MULTI would only queue it.
@@ -722,7 +730,7 @@ fn admit_script(
         check_first_write(ctx)?;
     }
     if script.lacks_memory && flags.intersects(Flags::DENYOOM) {
-        return Err(OUT_OF_MEMORY);
+        return Err(out_of_memory_in_script(ctx));
     }
 
     if session_flags.intersects(SessionFlags::DATA_IS_STALE) && !flags.intersects(Flags::STALE) {

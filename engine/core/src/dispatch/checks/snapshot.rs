@@ -1,7 +1,7 @@
 //! Makes a write wait until a snapshot in slices has written the values that it would change, if these are too large for its buffers.
 //!
 //! Otherwise the snapshot would have to encode them at once, and hold them in memory a second time.
-//! Only the keys among the arguments of a command can be checked. Decision 0016 lists the changes that do not wait.
+//! Only the keys among the arguments of a command can be checked. If other changes take too much memory, the snapshot gives way.
 
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::request_info::{commands_of_exec, effective_flags};

@@ -13,8 +13,8 @@ use dovetail_dataset::keyspace::cold::{
 };
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace, UsageReader};
 use dovetail_dataset::rdb::{Usage, Writer};
-use dovetail_dataset::value::object_in_memory;
 use dovetail_dataset::value::write_position::PartStart;
+use dovetail_dataset::value::{Value, object_in_memory};
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
 use dovetail_seam::save_file::{Pieces, RawData};
 use std::cell::RefCell;
@@ -70,6 +70,10 @@ pub(super) struct Encoded {
     /// The buffers may exceed their limit by this many bytes, which are those of their largest value. Otherwise all writers
     /// would wait until such a value is written.
     pub(super) exempt_bytes: usize,
+    /// No record is encoded that would take the buffers beyond this many bytes.
+    ceiling: usize,
+    /// Set once a record was left out for that reason. The snapshot is then useless, and takes no more.
+    pub(super) has_overrun: bool,
     streaming: Option<Streaming>,
     /// The values that are cold when their records are captured. They are encoded after the hot ones.
     pub(super) cold: Option<Rc<ColdSnapshot>>,
@@ -110,6 +114,8 @@ impl Encoded {
             frozen_memory: 0,
             buffer_limit,
             exempt_bytes: 0,
+            ceiling: usize::MAX,
+            has_overrun: false,
             streaming: None,
             cold: options.cold.clone(),
             checkpoint,
@@ -146,6 +152,22 @@ impl Encoded {
         let streaming = self.streaming.as_mut();
         let others = streaming.map_or(0, |streaming| streaming.others.sink().len());
         self.pieces().len() + self.long_bytes() + others + self.frozen_memory
+    }
+
+    /// Lets the buffers grow by `bytes`.
+    pub(super) fn set_room(&mut self, bytes: usize) {
+        self.ceiling = self.buffered_bytes().saturating_add(bytes);
+    }
+
+    /// Lets the buffers grow without a limit. Returns the room that they had.
+    pub(super) fn lift_ceiling(&mut self) -> usize {
+        std::mem::replace(&mut self.ceiling, usize::MAX).saturating_sub(self.buffered_bytes())
+    }
+
+    /// Whether about `bytes` more may be encoded. If not, the snapshot has overrun.
+    fn admit(&mut self, bytes: usize) -> bool {
+        self.has_overrun |= self.buffered_bytes() + bytes > self.ceiling;
+        !self.has_overrun
     }
 
     /// Runs `encode` for one value, of which `begun_bytes` are encoded already, and exempts that value if it is the largest.
@@ -458,11 +480,17 @@ pub(super) struct Encoder(pub(super) RefCell<Encoded>);
 impl DatasetCapture for Encoder {
     fn receive(&self, db: DbIndex, entry: Entry<'_>) {
         let mut encoded = self.0.borrow_mut();
-        encoded.measure(0, |encoded| encoded.receive(db, entry));
+        if encoded.admit(object_in_memory(entry).map_or(0, Value::estimated_memory)) {
+            encoded.measure(0, |encoded| encoded.receive(db, entry));
+        }
     }
 
     fn receive_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
         let mut encoded = self.0.borrow_mut();
+        if !encoded.admit(0) {
+            return true;
+        }
+
         let begun_bytes = match encoded.streamed() {
             Some(Streamed::Huge) => encoded.pieces().len(),
             Some(Streamed::Frozen) | None => encoded.long_bytes(),

@@ -42,6 +42,7 @@ use dovetail_dataset::value::module::StoredType;
 use dovetail_lua::Functions;
 use dovetail_quorum::Marker;
 use dovetail_seam::error::SeamError;
+use dovetail_seam::host::Headroom;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{abandon_resync, drop_second_dataset, fail_loading, finish_loading};
@@ -477,6 +478,8 @@ impl Loader {
             return None;
         }
 
+        // Tables and values that grow while they are loaded leave their old blocks behind. This purges them if memory is short.
+        let _headroom = Headroom::measure(&mut *server.host);
         let why = match load_slice(server, &mut loading) {
             Ok(false) => {
                 self.loading = Some(loading);

@@ -488,6 +488,7 @@ fn load_library(
     let mut loader = Loader {
         is_replay: true,
         budget_bytes: None,
+        spare_bytes: None,
         settings,
         log,
     };

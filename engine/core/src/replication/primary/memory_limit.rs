@@ -10,11 +10,10 @@
 use crate::client::end_output_at_limit;
 use crate::server_state::ServerState;
 use dovetail_config::{ClientClass, STANDARD_OUTPUT_LIMITS};
+use dovetail_seam::host::{Claim, Headroom};
 
 /// A replica may always be behind by the available memory divided by this. Dropping it would free too little.
 const GUARANTEED_SHARE: u64 = 32;
-/// The available memory divided by this stays free, for example for the kernel's buffers.
-const RESERVE_SHARE: u64 = 16;
 /// The writes of the next iteration need room too, as requests and as changes.
 const COPIES_OF_WRITES: u64 = 2;
 
@@ -46,21 +45,18 @@ fn check_slowest_replica(server: &mut ServerState, guaranteed: u64, growth: u64)
         bytes => bytes,
     };
     let is_closing = !server.has_output_room(id, usize::MAX);
-    if kept < promised || is_closing || has_room(server, growth) {
+    if kept < promised || is_closing {
         return;
     }
 
-    // The allocator may still hold the pages of an earlier attempt.
-    server.host.purge_memory();
-    if !has_room(server, growth) {
-        let reason =
-            format!("it is {behind} bytes behind, and the server is running out of memory");
+    let host = &mut *server.host;
+    let needed = COPIES_OF_WRITES * growth + 1;
+    if Headroom::grant(host, Claim::Replication, needed).is_some_and(|granted| granted < needed)
+        && let Some(headroom) = Headroom::measure(host)
+    {
+        let reason = format!(
+            "it is {behind} bytes behind, and the server is running out of memory ({headroom})"
+        );
         end_output_at_limit(server, id, &reason);
     }
-}
-
-fn has_room(server: &mut ServerState, growth: u64) -> bool {
-    let stats = server.host.process_stats();
-    let needed = stats.rss.max(stats.used_memory) + COPIES_OF_WRITES * growth;
-    needed + stats.available_memory / RESERVE_SHARE <= stats.available_memory
 }

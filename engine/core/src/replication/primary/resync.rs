@@ -23,6 +23,7 @@ use crate::replication::stream::history::ReplicationId;
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_dataset::rdb::Target;
+use dovetail_seam::host::{Claim, Headroom};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::SaveKind;
 
@@ -318,8 +319,8 @@ fn announce_snapshot(server: &mut ServerState, row: &Replica) {
     // If the last full resync has hit the output buffer limit, allow this one more memory.
     let has_overrun = retry_after_overrun(&server.clients, &server.replication, row).is_some();
     let allowance = if has_overrun {
-        let available = server.host.process_stats().available_memory;
-        available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+        let headroom = Headroom::measure(&mut *server.host);
+        headroom.map_or(0, |it| it.spare(Claim::Replication)) / FREE_MEMORY_SHARE
     } else {
         0
     };

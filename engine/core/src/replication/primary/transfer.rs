@@ -4,7 +4,7 @@
 //! transfer file (`persistence::transfer_file`), which each receiver reads at its own pace while it grows. The server's own snapshot
 //! file is read in the same way.
 //! Invariant: writers do not wait for a receiver. The exception is a server that has no usable disk and cannot leave the waiting to a
-//! child process; [`HELD_WRITES_MAX`] bounds their wait there.
+//! child process; [`HELD_WRITES_MAX`] bounds their wait there, unless memory leaves no other way.
 
 use super::pace::Pace;
 use super::replicas::{FileTransfer, Replica, Stage};
@@ -285,6 +285,11 @@ impl Transfers {
     /// Drops the receivers of a streamed snapshot if writes wait for it. It runs at the pace of the slowest
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState, receivers: &[ConnId]) {
+        // A snapshot that has run out of memory twice would never end if it were given up again.
+        if server.persistence.is_save_last_resort() {
+            return;
+        }
+
         let fills_store = fills_cold_store(server);
         // The writers of a huge value would wait for a disk too, so only receivers that are slower than one are to blame. A retry
         // that is streamed again has no other way, so those writers wait then.

@@ -17,7 +17,6 @@ use crate::dispatch::{
     Dispatcher, ReplayError, Source, find_command, replay_change, shown, unit_awaits_snapshot,
 };
 use crate::memory::reason_to_stop_replica;
-use crate::persistence::{free_memory, is_child_check_due, watch_child};
 use crate::replication::quorum::{read_marker, repair};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, error_text};
@@ -32,6 +31,7 @@ use dovetail_config::PropagationError;
 use dovetail_dataset::keyspace::Lane;
 use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
+use dovetail_seam::host::{Claim, Headroom};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
 use dovetail_seam::replication::Boundary;
@@ -81,10 +81,9 @@ impl Follower {
 
     /// Whether the next change of `reader` must wait for room or for cold values.
     fn must_wait(&mut self, ctx: &mut ServerCtx<'_>, reader: &Reader) -> bool {
-        // Check for each change, because a few of them can make a snapshot capture any number of bytes, or a child copy them.
-        self.lacks_room = ctx.server.persistence.is_save_full()
-            || is_child_check_due(ctx)
-            || reason_to_stop_replica(ctx).is_some();
+        // Check for each change, because a few of them can make a snapshot capture any number of bytes.
+        self.lacks_room =
+            ctx.server.persistence.is_save_full() || reason_to_stop_replica(ctx).is_some();
         if self.lacks_room {
             self.ahead = ReadAhead::default();
         }
@@ -127,7 +126,6 @@ impl Follower {
         if !stream.has_news() && !self.has_stopped() || self.ahead.is_waiting(&server.keyspace) {
             return;
         }
-        watch_child(server);
         run_stream(server, Some(self));
         if server.persistence.keeps_aof() && server.replication.repair().is_none() {
             let offset = server.replication.backlog.end();
@@ -372,8 +370,8 @@ fn awaits_snapshot<'a>(ctx: &mut ServerCtx<'_>, changes: impl Iterator<Item = Ar
 
     // In a linearizable shard even reads wait for the replicas, so these rather copy the value, if they have the memory.
     if ctx.server.replication.is_linearizable() {
-        let stats = ctx.host.process_stats();
-        return free_memory(&stats).is_some_and(|free| free < stats.used_memory);
+        let free = Headroom::measure(ctx.host).map(|it| it.spare(Claim::SaveBuffers));
+        return free.is_some_and(|free| free < ctx.host.used_memory());
     }
     true
 }

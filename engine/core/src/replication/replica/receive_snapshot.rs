@@ -14,7 +14,7 @@ use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
-use crate::persistence::{Loader, check_snapshot, free_memory, receiving_options, restart_aof};
+use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
 use crate::replication::Ancestors;
 use crate::replication::seeding::{load_seed, unpack_seed};
 use crate::replication::stream::aof_stream::StreamLoader;
@@ -28,6 +28,7 @@ use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
 use dovetail_seam::disk::{Access, DiskError, FileId, Open};
 use dovetail_seam::error::ErrorKind;
+use dovetail_seam::host::{Claim, Headroom};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::Reading;
@@ -351,7 +352,8 @@ pub(super) fn wants_no_compression(server: &ServerState) -> bool {
 
 /// Opens a file for a snapshot of `len` bytes, if that is known.
 fn create_file(server: &mut ServerState, len: Option<u64>) -> Result<ReceivedFile, PrimaryLost> {
-    let free_bytes = free_memory(&server.host.process_stats()).unwrap_or(u64::MAX);
+    let headroom = Headroom::measure(&mut *server.host);
+    let free_bytes = headroom.map_or(u64::MAX, |it| it.spare(Claim::Replication));
     let check = PushReader::for_check(receiving_options(server), free_bytes);
     let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
     let check = check.ok_or_else(no_memory)?;

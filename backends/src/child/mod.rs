@@ -8,7 +8,11 @@
 //! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes, the standard
 //! descriptors and the files of cold values open. It ends when its parent ends, unless the job asks to finish.
 
+mod guard;
+
+use crate::container::oom_kills;
 use crate::disk::ChosenDisk;
+use crate::memory_gauge::MemoryGauge;
 use crate::sys::cpus::{self, Part};
 use crate::sys::process::{self, Exit, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, retry_interrupted, signal};
@@ -16,6 +20,7 @@ use dovetail_base::Micros;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
+use guard::Guard;
 use rustix::process::setpriority_process;
 use std::io;
 use std::mem::ManuallyDrop;
@@ -68,6 +73,9 @@ struct RunningChild {
     output: Option<OutputQueue>,
     /// The exit status, once the child has ended. Its process id may then belong to another process.
     exit: Option<Result<Exit, SystemError>>,
+    guard: Option<Guard>,
+    /// See [`oom_kills`]. The count before the fork.
+    oom_kills: Option<u64>,
 }
 
 /// The output of a child that a thread has read, and that the event loop has not taken yet.
@@ -119,6 +127,7 @@ impl Child {
             Output::Piped => Some(process::pipe(PipeMode::Blocking)?),
         };
 
+        let oom_kills = oom_kills();
         let begun = clock::monotonic();
         let parent = std::process::id();
         match process::fork()? {
@@ -143,6 +152,8 @@ impl Child {
                     failure: None,
                     output,
                     exit: None,
+                    guard: None,
+                    oom_kills,
                 });
                 Ok((stopped.0, pid))
             }
@@ -155,6 +166,13 @@ impl Child {
                 }
                 run_child(parent, &progress, output, self.disk, job)
             }
+        }
+    }
+
+    /// Kills the running child as soon as `gauge` shows that a save must give way, in a process that may use `limit` bytes.
+    pub fn watch(&mut self, gauge: MemoryGauge, limit: u64) {
+        if let Some(running) = self.running.as_mut().filter(|it| it.exit.is_none()) {
+            running.guard = Guard::start(running.pid, gauge, limit);
         }
     }
 
@@ -189,7 +207,11 @@ impl Child {
         };
 
         if running.exit.is_none() {
-            running.exit = process::reap(running.pid).transpose();
+            let reap = || process::reap(running.pid).transpose();
+            running.exit = match &running.guard {
+                Some(guard) => guard.reap(reap),
+                None => reap(),
+            };
         }
         running.read_progress();
         let facts = running.facts;
@@ -200,6 +222,7 @@ impl Child {
             Some(Ok(Exit::Code(0))) if running.output.is_some() => return (facts, None),
             Some(Ok(Exit::Code(0))) => ChildEnd::Done,
             Some(Ok(Exit::Signal(libc::SIGUSR1))) => ChildEnd::Cancelled(libc::SIGUSR1),
+            Some(Ok(Exit::Signal(libc::SIGKILL))) => running.end_by_sigkill(),
             Some(Ok(Exit::Signal(signal))) => ChildEnd::Killed(signal),
             Some(Ok(Exit::Code(code))) => {
                 let unreported =
@@ -226,6 +249,7 @@ impl Child {
         if let Some(running) = self.running.take()
             && running.exit.is_none()
         {
+            drop(running.guard);
             kill_and_reap(running.pid);
         }
     }
@@ -238,6 +262,15 @@ impl Drop for Child {
 }
 
 impl RunningChild {
+    /// Tells the SIGKILL of its guard or of the kernel from that of an operator.
+    fn end_by_sigkill(&self) -> ChildEnd {
+        let shortage = self.guard.as_ref().and_then(Guard::shortage);
+        if shortage.is_some() || oom_kills() > self.oom_kills {
+            return ChildEnd::OutOfMemory(shortage);
+        }
+        ChildEnd::Killed(libc::SIGKILL)
+    }
+
     /// Reads all messages that are in the progress pipe.
     fn read_progress(&mut self) {
         let mut chunk = [0; 4096];
@@ -501,6 +534,18 @@ mod tests {
         child.start(&mut |_, _| Ok(()), Output::None).unwrap();
         child.kill();
         assert_eq!(child.poll_status(), (ChildProgress::default(), None));
+    }
+
+    #[test]
+    fn watched_child_is_killed_if_no_memory_is_free() {
+        let mut child = Child::default();
+        let job = &mut |_: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
+            reporter.pause(600_000_000);
+            Ok(())
+        };
+        child.start(job, Output::None).unwrap();
+        child.watch(MemoryGauge::exhausted(), 1 << 30);
+        std::assert_matches!(end_of(&mut child).1, ChildEnd::OutOfMemory(Some(_)));
     }
 
     #[test]
