@@ -3,10 +3,12 @@
 //! The subject is the server that has the small machine. The first choice of each condition is the harmless one.
 
 use std::fmt;
-use std::ops::Range;
+use std::sync::LazyLock;
 
 use anyhow::{Result, ensure};
 
+use crate::burst::{Burst, SHARES, WAYS, Way};
+use crate::commands::COMMANDS;
 use crate::shape::{Amount, HUGE_BYTES, Shape, TYPICAL_BYTES};
 use crate::types::{Element, GROWING_STRING, TYPES};
 
@@ -28,16 +30,18 @@ const TEXTS: [(&str, usize); 4] = [
 ];
 
 /// The first is enough for the quarter in the guide's rule to count.
-const AMOUNTS: [(&str, Amount); 3] = [
-    ("128-mb", amount(128, 0)),
-    ("64-mb", amount(64, 0)),
-    ("48-mb-among-keys", amount(48, 40_000)),
+const AMOUNTS: [(&str, Amount); 4] = [
+    ("128-mb", amount(128, 0, 0)),
+    ("64-mb", amount(64, 0, 0)),
+    ("48-mb-among-keys", amount(48, 40_000, 0)),
+    ("96-mb-beside-a-list", amount(96, 0, 2500)),
 ];
 
-const fn amount(megabytes: usize, other_keys: usize) -> Amount {
+const fn amount(megabytes: usize, other_keys: usize, list_elements: usize) -> Amount {
     Amount {
         bytes: megabytes * 1_000_000,
         other_keys,
+        list_elements,
     }
 }
 
@@ -49,6 +53,8 @@ pub(crate) enum Operation {
     Refill,
     Save,
     Rewrite,
+    /// The subject is a replica, and saves while its primary takes the writes.
+    ReplicaSave,
     /// The subject is the primary in a full resync.
     Serve,
     /// The subject is the replica in a full resync, and holds an older copy.
@@ -69,11 +75,12 @@ pub(crate) enum Operation {
     StalledReaders,
 }
 
-const OPERATIONS: [(&str, Operation); 13] = [
+const OPERATIONS: [(&str, Operation); 14] = [
     ("fill", Operation::Fill),
     ("refill", Operation::Refill),
     ("save", Operation::Save),
     ("rewrite", Operation::Rewrite),
+    ("replica-save", Operation::ReplicaSave),
     ("serve", Operation::Serve),
     ("follow", Operation::Follow),
     ("primary-crash", Operation::PrimaryCrash),
@@ -85,7 +92,7 @@ const OPERATIONS: [(&str, Operation); 13] = [
     ("stalled-readers", Operation::StalledReaders),
 ];
 
-/// How a client writes to the data during a save, a rewrite or a resync.
+/// How a client sends small writes during a save, a rewrite or a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writes {
     Light,
@@ -96,17 +103,20 @@ pub(crate) enum Writes {
     Madd,
     /// Light writes by a script that gets its key in `ARGV`.
     UndeclaredKeys,
-    /// Light writes to half of the values, while the others expire.
-    Expiry,
+    /// Light writes by a script that computes the name of its key.
+    ComputedKeys,
+    /// Light writes to a queue, from which a blocked `BLMOVE` takes each into a list.
+    BlockedMoves,
 }
 
-const WAYS_TO_WRITE: [(&str, Writes); 6] = [
+const WAYS_TO_WRITE: [(&str, Writes); 7] = [
     ("light-writes", Writes::Light),
     ("steady-writes", Writes::Steady),
     ("transactions", Writes::Transactions),
     ("madd", Writes::Madd),
     ("undeclared-keys", Writes::UndeclaredKeys),
-    ("expiry", Writes::Expiry),
+    ("computed-keys", Writes::ComputedKeys),
+    ("blocked-moves", Writes::BlockedMoves),
 ];
 
 /// The way from the primary to the receiver of a full resync.
@@ -156,17 +166,51 @@ const DISKS: [(&str, Disk); 6] = [
     ("pausing-disk", Disk::Pausing),
 ];
 
-pub(crate) const TABLES: usize = 9;
+/// The names of the smallest machines, in ascending order. A cell begins with one of them.
+const MEMORIES: [&str; 3] = ["tight-memory", "more-memory", "ample-memory"];
+
+pub(crate) const TABLES: usize = 13;
 pub(crate) const SHAPE_TABLES: usize = 4;
 
-/// The positions of some tables.
+/// The positions of the tables. Whether a choice makes sense depends only on those of earlier tables.
 pub(crate) const TYPE: usize = 0;
 pub(crate) const VALUES: usize = 1;
-pub(crate) const OPERATION: usize = 4;
-pub(crate) const WRITES: usize = 5;
-pub(crate) const DISK: usize = 8;
+const TEXT: usize = 2;
+const AMOUNT: usize = 3;
+const OPERATION: usize = 4;
+const WRITES: usize = 5;
+const LINK: usize = 6;
+const TOPOLOGY: usize = 7;
+const DISK: usize = 8;
+pub(crate) const BURST: usize = 9;
+const WAY: usize = 10;
+const SHARE: usize = 11;
+const MEMORY: usize = 12;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The tables whose first choice should be the most frequent.
+pub(crate) const CONDITIONS: [usize; 5] = [WRITES, LINK, TOPOLOGY, DISK, MEMORY];
+
+/// The names in each of the tables.
+pub(crate) static NAMES: LazyLock<[Vec<&str>; TABLES]> = LazyLock::new(|| {
+    let commands = COMMANDS.iter().map(|command| command.name);
+    [
+        TYPES.map(|of| of.name).to_vec(),
+        COUNTS.map(|(name, _)| name).to_vec(),
+        TEXTS.map(|(name, _)| name).to_vec(),
+        AMOUNTS.map(|(name, _)| name).to_vec(),
+        OPERATIONS.map(|(name, _)| name).to_vec(),
+        WAYS_TO_WRITE.map(|(name, _)| name).to_vec(),
+        LINKS.map(|(name, _)| name).to_vec(),
+        TOPOLOGIES.map(|(name, _)| name).to_vec(),
+        DISKS.map(|(name, _)| name).to_vec(),
+        ["no-burst"].into_iter().chain(commands).collect(),
+        WAYS.map(|(name, _)| name).to_vec(),
+        SHARES.map(|(name, _)| name).to_vec(),
+        MEMORIES.to_vec(),
+    ]
+});
+
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell {
     pub(crate) shape: Shape,
     pub(crate) operation: Operation,
@@ -174,43 +218,49 @@ pub(crate) struct Cell {
     pub(crate) link: Link,
     pub(crate) topology: Topology,
     pub(crate) disk: Disk,
+    pub(crate) burst: Option<Burst>,
+    /// How many of the smallest machines it leaves out.
+    pub(crate) skipped_machines: usize,
     pub(crate) names: [&'static str; TABLES],
     positions: [usize; TABLES],
 }
 
 impl Cell {
-    /// The first choice of each table.
-    pub(crate) fn first() -> Self {
-        Self::at([0; TABLES])
+    /// For each shape, the cell that only fills a single server.
+    pub(crate) fn all_shapes() -> Vec<Self> {
+        let mut cells = vec![Self::at([0; TABLES])];
+        for (table, names) in NAMES.iter().enumerate().take(SHAPE_TABLES) {
+            let variations = |cell: Self| (0..names.len()).map(move |nth| cell.with(table, nth));
+            cells = cells.into_iter().flat_map(variations).collect();
+        }
+        cells.retain(|cell| cell.makes_sense());
+        cells
+    }
+
+    /// For each table, the position of the name that `selection` has from it.
+    pub(crate) fn positions_in(selection: &str) -> [Option<usize>; TABLES] {
+        let is_named = |name: &&str| selection.split_whitespace().any(|word| word == *name);
+        NAMES
+            .each_ref()
+            .map(|table| table.iter().position(is_named))
     }
 
     /// The cell with the names in `selection`, and with the first choice of each other table.
     pub(crate) fn named(selection: &str) -> Result<Self> {
-        let is_named = |name: &&str| selection.split_whitespace().any(|word| word == *name);
-        let cell = Self::at(tables().map(|table| table.iter().position(is_named).unwrap_or(0)));
+        let cell = Self::at(Self::positions_in(selection).map(Option::unwrap_or_default));
         ensure!(
             cell.matches(selection),
             "no cell has all of {selection:?}; a cell has one name from each of {:?}",
-            tables()
+            *NAMES
         );
         ensure!(cell.makes_sense(), "the cell `{cell}` makes no sense");
         Ok(cell)
     }
 
-    /// All cells that make sense, and differ from this one only in these tables.
-    pub(crate) fn variations(self, varied: Range<usize>) -> Vec<Self> {
-        let sizes = tables().map(|table| table.len());
-        let nth = |mut number: usize| {
-            let mut positions = self.positions;
-            for table in varied.clone() {
-                positions[table] = number % sizes[table];
-                number /= sizes[table];
-            }
-            Self::at(positions)
-        };
-
-        let cells = (0..sizes[varied.clone()].iter().product()).map(nth);
-        cells.filter(|cell| cell.makes_sense()).collect()
+    /// This cell, with another choice from one table.
+    pub(crate) fn with(mut self, table: usize, position: usize) -> Self {
+        self.positions[table] = position;
+        Self::at(self.positions)
     }
 
     /// The cell that only fills a single server with the same shape.
@@ -220,46 +270,34 @@ impl Cell {
     }
 
     fn at(positions: [usize; TABLES]) -> Self {
-        let [
-            of,
-            values,
-            text,
-            amount,
-            operation,
-            writes,
-            link,
-            topology,
-            disk,
-        ] = positions;
+        let shape = Shape {
+            of: TYPES[positions[TYPE]],
+            values: COUNTS[positions[VALUES]].1,
+            text_bytes: TEXTS[positions[TEXT]].1,
+            amount: AMOUNTS[positions[AMOUNT]].1,
+        };
+        let burst = positions[BURST].checked_sub(1).map(|command| Burst {
+            command: COMMANDS[command],
+            way: WAYS[positions[WAY]].1,
+            digits: SHARES[positions[SHARE]].1,
+            shape,
+        });
         Self {
-            shape: Shape {
-                of: TYPES[of],
-                values: COUNTS[values].1,
-                text_bytes: TEXTS[text].1,
-                amount: AMOUNTS[amount].1,
-            },
-            operation: OPERATIONS[operation].1,
-            writes: WAYS_TO_WRITE[writes].1,
-            link: LINKS[link].1,
-            topology: TOPOLOGIES[topology].1,
-            disk: DISKS[disk].1,
-            names: [
-                TYPES[of].name,
-                COUNTS[values].0,
-                TEXTS[text].0,
-                AMOUNTS[amount].0,
-                OPERATIONS[operation].0,
-                WAYS_TO_WRITE[writes].0,
-                LINKS[link].0,
-                TOPOLOGIES[topology].0,
-                DISKS[disk].0,
-            ],
+            shape,
+            operation: OPERATIONS[positions[OPERATION]].1,
+            writes: WAYS_TO_WRITE[positions[WRITES]].1,
+            link: LINKS[positions[LINK]].1,
+            topology: TOPOLOGIES[positions[TOPOLOGY]].1,
+            disk: DISKS[positions[DISK]].1,
+            burst,
+            skipped_machines: positions[MEMORY],
+            names: std::array::from_fn(|table| NAMES[table][positions[table]]),
             positions,
         }
     }
 
     /// Whether each choice has an effect, and Redis can finish if it has enough memory.
-    fn makes_sense(self) -> bool {
+    pub(crate) fn makes_sense(self) -> bool {
         // Members start from their AOF, so they load no snapshot and lose no write.
         let suits_members = (self.persists() || self.only_fills())
             && !matches!(self.operation, Operation::Load | Operation::PrimaryCrash);
@@ -268,6 +306,7 @@ impl Cell {
             && self.operation_suits_shape()
             && self.writes_make_sense()
             && self.disk_makes_sense()
+            && self.burst_makes_sense()
             && (self.link == Link::Fast || self.has_resync())
             && (self.topology == Topology::Plain || suits_members)
     }
@@ -286,22 +325,34 @@ impl Cell {
     }
 
     fn writes_make_sense(self) -> bool {
-        let has_snapshot =
-            self.has_resync() || matches!(self.operation, Operation::Save | Operation::Rewrite);
         match self.writes {
             Writes::Light => true,
-            Writes::Steady => has_snapshot,
-            // A replica gets these like any other writes.
-            _ if !has_snapshot || self.subject_is_replica() => false,
-            Writes::UndeclaredKeys => true,
-            Writes::Transactions | Writes::Expiry => self.shape.values > 1,
+            Writes::Steady => self.subject_writes_snapshot() || self.has_resync(),
+            // The receiver of a full resync gets the others like any writes.
+            _ if !self.subject_writes_snapshot() => false,
+            Writes::UndeclaredKeys | Writes::ComputedKeys => true,
+            Writes::Transactions => self.shape.values > 1,
             Writes::Madd => self.shape.of.element == Element::Sample,
+            Writes::BlockedMoves => self.shape.of.name == "list",
         }
     }
 
-    fn disk_makes_sense(self) -> bool {
-        use Operation::{Rewrite, Save, Serve};
+    fn burst_makes_sense(self) -> bool {
+        let Some(burst) = self.burst else {
+            return self.positions[WAY] == 0 && self.positions[SHARE] == 0;
+        };
 
+        let suits_disk = match self.disk {
+            // Their space is made for the data of the filling.
+            Disk::Small | Disk::Tmpfs => false,
+            // An AOF would need many times as long for the burst as for the snapshot.
+            Disk::Throttled => burst.way != Way::Saturating || !self.propagates(),
+            _ => true,
+        };
+        self.subject_writes_snapshot() && suits_disk && burst.makes_sense()
+    }
+
+    fn disk_makes_sense(self) -> bool {
         let is_of_module = self.shape.of.is_of_module;
         match self.disk {
             Disk::Roomy => true,
@@ -313,9 +364,9 @@ impl Cell {
             Disk::Tmpfs => self.persists() || self.is_cache(),
             // The Redis that has the modules cannot drop its data before a diskless load.
             Disk::ReadOnly => self.has_resync() && !self.starts_with_aof() && !is_of_module,
-            Disk::Throttled => matches!(self.operation, Save | Rewrite | Serve),
+            Disk::Throttled => self.subject_writes_snapshot(),
             // With an AOF, Redis pauses with its disk.
-            Disk::Pausing => self.operation == Save && !self.starts_with_aof(),
+            Disk::Pausing => self.operation == Operation::Save && !self.starts_with_aof(),
         }
     }
 
@@ -323,10 +374,28 @@ impl Cell {
         matches!(self.operation, Operation::Fill | Operation::Refill)
     }
 
+    fn subject_writes_snapshot(self) -> bool {
+        use Operation::{ReplicaSave, Rewrite, Save, Serve};
+        matches!(self.operation, Save | Rewrite | ReplicaSave | Serve)
+    }
+
     /// Whether the operation writes or loads a snapshot or an AOF.
     pub(crate) fn persists(self) -> bool {
-        use Operation::{Load, Replay, Rewrite, Save};
-        self.has_resync() || matches!(self.operation, Save | Rewrite | Load | Replay)
+        self.subject_writes_snapshot()
+            || self.has_resync()
+            || matches!(self.operation, Operation::Load | Operation::Replay)
+    }
+
+    /// Whether the writes during the operation go to an AOF or a replica.
+    pub(crate) fn propagates(self) -> bool {
+        self.operation != Operation::Save || self.starts_with_aof()
+    }
+
+    /// Whether the operation leaves a snapshot in the folder of Redis.
+    pub(crate) fn asks_for_snapshot_file(self) -> bool {
+        self.subject_is_replica()
+            || matches!(self.operation, Operation::Save | Operation::Load)
+            || (self.operation == Operation::Rewrite && self.disk == Disk::Small)
     }
 
     /// Whether the subject has a `maxmemory`, and evicts.
@@ -353,11 +422,13 @@ impl Cell {
     }
 
     pub(crate) fn has_resync(self) -> bool {
-        self.operation == Operation::Serve || self.subject_is_replica()
+        use Operation::{Follow, PrimaryCrash, Serve};
+        matches!(self.operation, Serve | Follow | PrimaryCrash)
     }
 
     pub(crate) fn subject_is_replica(self) -> bool {
-        matches!(self.operation, Operation::Follow | Operation::PrimaryCrash)
+        use Operation::{Follow, PrimaryCrash, ReplicaSave};
+        matches!(self.operation, Follow | PrimaryCrash | ReplicaSave)
     }
 
     /// Whether the AOF is on before the filling. Otherwise, a rewrite is the one that turns it on.
@@ -373,24 +444,17 @@ impl Cell {
     }
 }
 
-/// The syntax of `DOVETAIL_CELLS`, so that a cell can be repeated.
-impl fmt::Display for Cell {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.names.join(" "))
+impl PartialEq for Cell {
+    fn eq(&self, other: &Self) -> bool {
+        self.positions == other.positions
     }
 }
 
-/// The names in each of the tables.
-fn tables() -> [Vec<&'static str>; TABLES] {
-    [
-        TYPES.map(|of| of.name).to_vec(),
-        COUNTS.map(|(name, _)| name).to_vec(),
-        TEXTS.map(|(name, _)| name).to_vec(),
-        AMOUNTS.map(|(name, _)| name).to_vec(),
-        OPERATIONS.map(|(name, _)| name).to_vec(),
-        WAYS_TO_WRITE.map(|(name, _)| name).to_vec(),
-        LINKS.map(|(name, _)| name).to_vec(),
-        TOPOLOGIES.map(|(name, _)| name).to_vec(),
-        DISKS.map(|(name, _)| name).to_vec(),
-    ]
+/// The syntax of `DOVETAIL_CELLS`, so that a cell can be repeated.
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let matters = |table: &usize| self.burst.is_some() || !matches!(*table, WAY | SHARE);
+        let names = (0..TABLES).filter(matters).map(|table| self.names[table]);
+        f.write_str(&Vec::from_iter(names).join(" "))
+    }
 }

@@ -43,7 +43,7 @@ pub(crate) struct Group<'a> {
 pub(crate) fn layout(cell: Cell) -> (usize, usize) {
     let servers = match cell.topology {
         Topology::Members => 3,
-        Topology::Plain if cell.has_resync() => 2,
+        Topology::Plain if cell.has_resync() || cell.subject_is_replica() => 2,
         Topology::Plain => 1,
     };
     let subject = if cell.subject_is_replica() {
@@ -153,17 +153,26 @@ impl<'a> Group<'a> {
 
     /// Waits until a server neither saves nor rewrites, and returns its state.
     pub(crate) fn await_idle(&self, client: &mut Client) -> Result<Info> {
-        const JOBS: [&str; 3] = [
-            "rdb_bgsave_in_progress",
-            "aof_rewrite_in_progress",
-            "aof_rewrite_scheduled",
-        ];
         self.wait("no save or rewrite runs", || {
             let info = info(client)?;
-            let flags = JOBS.iter().map(|job| info.number(job));
-            Ok(flags.sum::<Result<u64>>()? == 0)
+            Ok(!has_job(&info)? && info.number("aof_rewrite_scheduled")? == 0)
         })?;
         info(client)
+    }
+
+    /// Runs `work`, and fails if the members hold an election meanwhile. No cell gives them a reason.
+    pub(crate) fn without_election(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        const EPOCH: &str = "quorum_epoch";
+
+        let before = info(&mut self.client(PRIMARY)?)?;
+        work()?;
+        let after = info(&mut self.client(PRIMARY)?)?;
+        ensure!(
+            before.get(EPOCH) == after.get(EPOCH),
+            "the members have held an election; the primary's last fork took {} microseconds",
+            after.number("latest_fork_usec")?
+        );
+        Ok(())
     }
 
     /// The end of the subject's log.
@@ -176,6 +185,8 @@ impl<'a> Group<'a> {
 fn configure(program: &Path, cell: Cell, machine: &Machine) -> Launch {
     let mut launch = Launch::new(program)
         .option("dir", &machine.dir().to_string_lossy())
+        .option("save", "")
+        .option("appendonly", "no")
         .option("repl-diskless-sync-delay", "0")
         .option("repl-backlog-size", &BACKLOG_BYTES.to_string())
         .option("auto-aof-rewrite-percentage", "0");
@@ -223,6 +234,11 @@ fn join_as_members(nodes: &mut [Node]) {
 /// The sections of `INFO` that the suite needs.
 pub(crate) fn info(client: &mut Client) -> Result<Info> {
     client.info_of("persistence replication stats")
+}
+
+/// Whether a server is writing a snapshot, for a file or for a replica.
+pub(crate) fn has_job(info: &Info) -> Result<bool> {
+    Ok(info.number("rdb_bgsave_in_progress")? + info.number("aof_rewrite_in_progress")? > 0)
 }
 
 /// Sends `count` encoded requests, which must all succeed.

@@ -22,6 +22,7 @@ pub(crate) fn memory(at_rest: u64) -> u64 {
 pub(crate) fn promises_memory(cell: Cell) -> bool {
     cell.persists()
         && cell.writes == Writes::Light
+        && cell.burst.is_none()
         && !cell.mostly_waits()
         && cell.has_usable_disk()
 }

@@ -3,18 +3,21 @@
 //! ```text
 //! cargo x test --long --only small-machine
 //! DOVETAIL_CELLS='list save, tmpfs' cargo test --test small-machine     # the cells with `list` and `save`, or with `tmpfs`
+//! DOVETAIL_SEED=7 cargo test --test small-machine                       # 200 other cells
 //! cargo x test --only small-machine                                     # the few cells that CI runs
 //! ```
 //!
-//! A [`cell`] combines a [`shape`] of one of the [`types`] with an operation, its [`clients`] and its conditions, and the
-//! [`plan`] generates the cells. A [`trial`] runs a cell with one program, on a [`group`] of servers of which one has a small
-//! [`machine`]. The [`comparison`] finds the smallest machine on which Redis finishes, and gives Dovetail the same one. It also
-//! checks the rules of the sizing [`guide`].
+//! A [`cell`] combines a [`shape`] of one of the [`types`] with an operation, its [`clients`], a [`burst`] of one of the
+//! [`commands`], and its conditions. The [`plan`] generates the cells. A [`trial`] runs a cell with one program, on a [`group`] of
+//! servers of which one has a small [`machine`]. The [`comparison`] gives Redis the same machine as Dovetail. It also checks the
+//! rules of the sizing [`guide`].
 
 #![forbid(unsafe_code)]
 
+mod burst;
 mod cell;
 mod clients;
+mod commands;
 mod comparison;
 mod group;
 mod guide;
@@ -32,12 +35,14 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_tests::deadline::TIMEOUT;
+use dovetail_tests::process::is_dovetail;
 use dovetail_tests::setup::{ShortError, release_subject, subject};
 
-use cell::Cell;
-use comparison::{Comparison, Margin, Report, Verdict};
+use burst::Way;
+use cell::{Cell, Topology};
+use comparison::{Comparison, Margin, Report};
 
 const MB: u64 = 1 << 20;
 
@@ -50,14 +55,21 @@ const SHORT_PLAN: &str = "\
     string 160-values follow read-only-disk,\
     string 160-values primary-crash small-disk,\
     string 160-values serve steady-writes slow-link tmpfs,\
-    stream follow";
+    stream follow,\
+    string 160000-values 96-mb-beside-a-list save DEL in-a-transaction some-keys";
 /// CI runs other suites meanwhile, perhaps on a very slow machine.
 const SHORT_PLAN_PATIENCE: Duration = Duration::from_secs(300);
 
 #[test]
 fn dovetail_finishes_wherever_redis_does() -> Result<(), ShortError> {
-    let cells = plan::select(&env::var("DOVETAIL_CELLS").unwrap_or_default())?;
-    Ok(run(&cells, &release_subject()?, Margin::Tight, TIMEOUT)?)
+    let seed = env::var("DOVETAIL_SEED").ok().map(|seed| seed.parse());
+    let seed = seed.transpose().context("DOVETAIL_SEED is no number")?;
+    let cells = plan::select(seed, &env::var("DOVETAIL_CELLS").unwrap_or_default())?;
+    let margin = match env::var_os("DOVETAIL_PEAKS") {
+        Some(_) => Margin::TightWithPeaks,
+        None => Margin::Tight,
+    };
+    Ok(run(&cells, &release_subject()?, margin, TIMEOUT)?)
 }
 
 #[test]
@@ -69,6 +81,12 @@ fn a_few_cells_finish_as_on_redis() -> Result<(), ShortError> {
 
 /// Runs the cells, and prints each one as it ends. No step may take longer than `patience`.
 fn run(cells: &[Cell], dovetail: &Path, margin: Margin, patience: Duration) -> Result<()> {
+    // The test kit would configure any other program like Redis, and so without members.
+    ensure!(
+        is_dovetail(dovetail),
+        "the file name of the server must begin with `dovetail`"
+    );
+
     let mut tally = Tally::of(cells.len());
     let (sender, reports) = mpsc::channel::<Report>();
 
@@ -98,12 +116,19 @@ fn run(cells: &[Cell], dovetail: &Path, margin: Margin, patience: Duration) -> R
 
 /// How much of the machine a cell takes, in halves of a core.
 fn load(cell: Cell) -> usize {
-    if cell.mostly_waits() { 1 } else { 2 }
+    let is_saturated = cell.burst.is_some_and(|burst| burst.way == Way::Saturating);
+    if is_saturated {
+        3
+    } else if cell.mostly_waits() && cell.topology == Topology::Plain {
+        1
+    } else {
+        2
+    }
 }
 
 /// Runs a cell. There is a report in any case, because [`run`] waits for it.
 fn report_on(cell: Cell, comparison: &Result<Comparison<'_>>) -> Report {
-    let failed = |error| Report::of(cell, Verdict::Failed(error));
+    let failed = |error| Report::of(cell, Err(error));
     match comparison {
         Ok(comparison) => panic::catch_unwind(AssertUnwindSafe(|| comparison.run(cell)))
             .unwrap_or_else(|_| failed(anyhow!("the suite has panicked"))),
@@ -140,9 +165,8 @@ impl Tally {
         report(&format!("[{nth}/{planned}, {seconds} s] {cell}: {figures}"))?;
 
         match result.verdict {
-            Verdict::Passed => Ok(()),
-            Verdict::Excepted(reason) => report(&format!("  a listed exception: {reason}")),
-            Verdict::Failed(error) => {
+            Ok(()) => Ok(()),
+            Err(error) => {
                 self.failed.push(cell);
                 report(&format!("  FAILED: {error:#}"))?;
                 report(&format!("  to repeat it: {}", command_for(cell)))
@@ -157,7 +181,7 @@ impl Tally {
         if !self.extra_wait.is_zero() {
             let wait = self.extra_wait.as_secs_f64();
             report(&format!(
-                "a write has waited at most {wait:.2} s longer than on Redis"
+                "where Redis has run, a write has waited at most {wait:.2} s longer than on Redis"
             ))?;
         }
 
@@ -172,7 +196,7 @@ impl Tally {
 
 /// The command that runs only this cell.
 fn command_for(cell: Cell) -> String {
-    format!("DOVETAIL_CELLS='{cell}' cargo test --test small-machine")
+    format!("DOVETAIL_CELLS='{cell}' cargo test --test small-machine dovetail_finishes")
 }
 
 /// Prints a line, even if the test's output is captured.

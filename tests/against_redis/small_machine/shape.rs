@@ -28,11 +28,12 @@ const BATCH_REQUESTS: usize = 2000;
 /// How many elements are read back.
 const SAMPLES: usize = 16;
 /// A prime, whose multiples spread over any range.
-const STRIDE: usize = 7919;
+pub(crate) const STRIDE: usize = 7919;
 /// Texts and vectors are windows into random data, and begin at so many different places.
 const VARIANTS: usize = 1 << 20;
 
-pub(crate) type Words = Vec<Cow<'static, [u8]>>;
+pub(crate) type Word = Cow<'static, [u8]>;
+pub(crate) type Words = Vec<Word>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
@@ -49,6 +50,8 @@ pub(crate) struct Amount {
     pub(crate) bytes: usize,
     /// The number of small strings beside them.
     pub(crate) other_keys: usize,
+    /// The length of one further list.
+    pub(crate) list_elements: usize,
 }
 
 /// Encoded requests that are sent at once.
@@ -76,6 +79,16 @@ impl Pipeline {
     pub(crate) fn run(&self, client: &mut Client) -> Result<Vec<Value>> {
         run_all(client, &self.bytes, self.requests)
     }
+}
+
+/// Adds a request to the last of the `batches`, or to a new one if that is full.
+pub(crate) fn push_in_batches<A: AsRef<[u8]>>(batches: &mut Vec<Pipeline>, words: &[A]) {
+    let is_full =
+        |batch: &Pipeline| batch.bytes.len() >= BATCH_BYTES || batch.requests >= BATCH_REQUESTS;
+    if batches.last().is_none_or(is_full) {
+        batches.push(Pipeline::default());
+    }
+    batches.last_mut().expect("there is a batch").push(words);
 }
 
 impl Shape {
@@ -108,7 +121,7 @@ impl Shape {
     }
 
     /// The number of elements in each value.
-    fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         (self.value_bytes() / self.element_bytes()).min(ELEMENTS_MAX / self.originals())
     }
 
@@ -122,20 +135,11 @@ impl Shape {
 
     /// The requests that fill a server. They are encoded once, because this program is not optimized.
     pub(crate) fn filling(self) -> Vec<Pipeline> {
-        let mut batches = vec![Pipeline::default()];
+        let mut batches = Vec::new();
         let mut push = |command: &'static str, place: Place| {
-            let batch = batches.last_mut().expect("there is a first batch");
-            batch.push(&self.words(command, place));
-            if batch.bytes.len() >= BATCH_BYTES || batch.requests >= BATCH_REQUESTS {
-                batches.push(Pipeline::default());
-            }
+            push_in_batches(&mut batches, &self.words(command, place));
         };
 
-        for position in 0..self.amount.other_keys {
-            let mut place = self.place(0, position);
-            place.bytes = TYPICAL_BYTES;
-            push("SET %item %text", place);
-        }
         if let Some(create) = self.of.create {
             (0..self.values).for_each(|value| push(create, self.place(value, 0)));
         }
@@ -145,12 +149,21 @@ impl Shape {
         for value in self.originals()..self.values {
             push("COPY k:0 %key", self.place(value, 0));
         }
+
+        // A child writes the oldest records first. So these are still to be written when a burst hits them.
+        let typical = |position| Place {
+            bytes: TYPICAL_BYTES,
+            ..self.place(0, position)
+        };
+        (0..self.amount.other_keys).for_each(|nth| push("SET %item %text", typical(nth)));
+        (0..self.amount.list_elements).for_each(|nth| push("RPUSH recent %text", typical(nth)));
         batches
     }
 
-    /// The small write `nth`, to one of the first so many `values`.
-    pub(crate) fn small_write(self, nth: usize, values: usize) -> Words {
-        let mut place = self.place(nth * STRIDE % values, nth * STRIDE / values % self.len());
+    /// The small write `nth`, to one of these `values`.
+    pub(crate) fn small_write(self, nth: usize, values: &[usize]) -> Words {
+        let value = values[nth * STRIDE % values.len()];
+        let mut place = self.place(value, nth * STRIDE / values.len() % self.len());
         match self.of.write {
             SmallWrite::Changes(command) => self.words(command, place),
             SmallWrite::Adds(_) => {
@@ -162,54 +175,66 @@ impl Shape {
 
     /// Replaces the placeholders in `command`.
     fn words(self, command: &'static str, place: Place) -> Words {
+        let words = command.split(' ');
+        words.map(|word| self.word(word, place)).collect()
+    }
+
+    /// Replaces `word` if it is a placeholder, for the element at `position` in a value.
+    pub(crate) fn word_at(self, word: &'static str, value: usize, position: usize) -> Word {
+        self.word(word, self.place(value, position))
+    }
+
+    fn word(self, word: &'static str, place: Place) -> Word {
+        if !word.starts_with('%') {
+            return word.as_bytes().into();
+        }
+
         let (n, bytes) = (place.position, place.bytes);
         // No two elements of a value have the same variant.
         let variant = (place.value * self.len() + n) * STRIDE % VARIANTS;
-
-        let word = |word: &'static str| {
-            let made = match word {
-                _ if !word.starts_with('%') => return word.as_bytes().into(),
-                "%text" => return text(variant, bytes).as_bytes().into(),
-                "%vector" => return vector(variant).into(),
-                "%key" => key(place.value),
-                "%n" => n.to_string(),
-                "%item" => format!("item:{n}"),
-                "%new-item" => format!("new:{n}"),
-                "%id" => format!("{n}-1"),
-                "%path" => format!("$[{n}]"),
-                "%reading" => format!("{}.{}", variant % 100, variant % 997),
-                "%document" => {
-                    let body = text(variant, bytes);
-                    format!(r#"{{"id":{n},"tags":["new","paid"],"body":"{body}"}}"#)
-                }
-                "%offset" => (n * bytes).to_string(),
-                "%second-byte" => (n * bytes + 1).to_string(),
-                "%last-byte" => (n * bytes + bytes - 1).to_string(),
-                "%bytes" => self.value_bytes().to_string(),
-                "%width" => (self.value_bytes() / 32).to_string(),
-                _ => panic!("{word} is no placeholder"),
-            };
-            made.into_bytes().into()
+        let made = match word {
+            "%text" => return text(variant, bytes).as_bytes().into(),
+            "%vector" => return vector(variant).into(),
+            "%key" => key(place.value),
+            "%n" => n.to_string(),
+            "%len" => self.len().to_string(),
+            "%item" => other_key(n),
+            "%new-item" => format!("new:{n}"),
+            "%id" => format!("{n}-1"),
+            "%path" => format!("$[{n}]"),
+            "%reading" => format!("{}.{}", variant % 100, variant % 997),
+            "%document" => {
+                let body = text(variant, bytes);
+                format!(r#"{{"id":{n},"tags":["new","paid"],"body":"{body}"}}"#)
+            }
+            "%offset" => (n * bytes).to_string(),
+            "%second-byte" => (n * bytes + 1).to_string(),
+            "%last-byte" => (n * bytes + bytes - 1).to_string(),
+            "%bytes" => self.value_bytes().to_string(),
+            "%width" => (self.value_bytes() / 32).to_string(),
+            _ => panic!("{word} is no placeholder"),
         };
-        command.split(' ').map(word).collect()
+        made.into_bytes().into()
     }
 
-    /// Checks that the first so many `values` have their filling and so many `small_writes`, each once. Returns some elements.
+    /// Checks that these `values` have their filling and so many `small_writes`, each once, and that at least so many
+    /// `other_keys` exist. Returns some elements.
     pub(crate) fn check(
         self,
         client: &mut Client,
-        values: usize,
+        values: &[usize],
+        other_keys: usize,
         small_writes: usize,
     ) -> Result<Vec<Value>> {
         let keys = client.run("DBSIZE")?.integer().unwrap_or(0);
         ensure!(
-            usize::try_from(keys)? >= values + self.amount.other_keys,
+            usize::try_from(keys)? >= values.len() + other_keys,
             "data are missing: there are only {keys} keys"
         );
 
         if let SmallWrite::Adds(count) = self.of.write {
             let found = usize::try_from(self.count(client, count, values)?)?;
-            let expected = values * self.len() + small_writes;
+            let expected = values.len() * self.len() + small_writes;
             ensure!(
                 found == expected,
                 "there are {found} elements, not {expected}"
@@ -218,18 +243,19 @@ impl Shape {
 
         let mut samples = Pipeline::default();
         for nth in 0..SAMPLES {
-            let [value, position] = [values, self.len()].map(|all| (all - 1) * nth / (SAMPLES - 1));
-            samples.push(&self.words(self.of.read, self.place(value, position)));
+            let spread = |all: usize| (all - 1) * nth / (SAMPLES - 1);
+            let place = self.place(values[spread(values.len())], spread(self.len()));
+            samples.push(&self.words(self.of.read, place));
         }
         samples.run(client)
     }
 
-    /// Sends `command` for the first so many `values`, and adds up the first number of each reply.
-    fn count(self, client: &mut Client, command: &'static str, values: usize) -> Result<i64> {
+    /// Sends `command` for these `values`, and adds up the first number of each reply.
+    fn count(self, client: &mut Client, command: &'static str, values: &[usize]) -> Result<i64> {
         let mut sum = 0;
-        for first in (0..values).step_by(BATCH_REQUESTS) {
+        for values in values.chunks(BATCH_REQUESTS) {
             let mut batch = Pipeline::default();
-            for value in (first..values).take(BATCH_REQUESTS) {
+            for &value in values {
                 batch.push(&self.words(command, self.place(value, 0)));
             }
             for reply in batch.run(client)? {
@@ -247,6 +273,11 @@ impl Shape {
 
 pub(crate) fn key(value: usize) -> String {
     format!("k:{value}")
+}
+
+/// The name of a small string beside the values, or of an item in a value.
+pub(crate) fn other_key(number: usize) -> String {
+    format!("item:{number}")
 }
 
 /// A text that does not compress.

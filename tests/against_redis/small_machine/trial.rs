@@ -11,8 +11,9 @@ use dovetail_tests::Value;
 use dovetail_tests::proxy::{Direction, ProxyConditions};
 
 use crate::MB;
+use crate::burst::Burst;
 use crate::cell::{Cell, Disk, Operation, Topology};
-use crate::clients::{Writer, load_in_bulk, stall_readers};
+use crate::clients::{BurstSender, Writer, load_in_bulk, stall_readers};
 use crate::group::{self, BACKLOG_BYTES, Group, PRIMARY, RECEIVER, info, run_all};
 use crate::machine::{Machine, Size};
 use crate::shape::{Pipeline, command_with, key};
@@ -53,7 +54,7 @@ pub(crate) struct Outcome {
 pub(crate) struct Finished {
     /// Whether the operation has left a snapshot in the subject's folder, from which a restart would load.
     pub(crate) left_snapshot: bool,
-    /// The longest time that the writer has waited for its replies.
+    /// The longest time that a write has waited for its replies.
     pub(crate) longest_wait: Duration,
 }
 
@@ -149,6 +150,9 @@ impl Scene<'_> {
         let samples = (!self.cell.is_cache()).then(|| self.check(PRIMARY));
         let samples = samples.transpose().context("after the filling")?;
 
+        if self.cell.topology == Topology::Members {
+            self.sync_each_write()?;
+        }
         if self.cell.has_slow_disk() {
             machine.throttle_disk(Some(MB.max(self.snapshot_bytes / THROTTLED_SECONDS)))?;
         }
@@ -186,6 +190,15 @@ impl Scene<'_> {
         Ok(())
     }
 
+    /// Makes Redis as durable as members are. The first sync takes the whole filling, so it comes before the operation.
+    fn sync_each_write(&self) -> Result<()> {
+        for node in &self.group.nodes {
+            node.run("CONFIG SET appendfsync always")?;
+        }
+        self.request("SET synced yes")?;
+        self.group.await_replicas()
+    }
+
     fn operate(&mut self) -> Result<()> {
         match self.cell.operation {
             Operation::Fill => Ok(()),
@@ -193,7 +206,7 @@ impl Scene<'_> {
             Operation::Save if self.cell.disk == Disk::Pausing => {
                 self.while_writing(save_with_pause)
             }
-            Operation::Save => self.while_writing(save),
+            Operation::Save | Operation::ReplicaSave => self.while_writing(save),
             Operation::Rewrite => self.rewrite(),
             Operation::Serve | Operation::Follow => {
                 self.let_receiver_fall_behind()?;
@@ -306,25 +319,42 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Runs `work` while the writer uses the primary.
+    /// Runs `work` while the writer uses the primary. If the cell has a burst, it comes as soon as a snapshot has begun.
     fn while_writing(&mut self, work: impl FnOnce(&Group<'_>) -> Result<()>) -> Result<()> {
-        let mut client = self.group.client(PRIMARY)?;
-        self.writer.set_ttls(&mut client)?;
+        let (cell, group, writer) = (self.cell, &self.group, &mut self.writer);
+        let mut client = writer.connect(group)?;
+        let prepare = |burst| BurstSender::prepare(cell, burst, group);
+        let mut sender = cell.burst.map(prepare).transpose()?;
 
-        let interval = self.writer.interval();
-        let write = || self.writer.write(&mut client);
-        with_repeated(interval, write, || work(&self.group))
+        let work_with_burst = || {
+            let Some(sender) = &mut sender else {
+                return work(group);
+            };
+            with_repeated(sender.interval(), || sender.step(), || work(group))?;
+            sender.finish()
+        };
+        let interval = writer.interval();
+        let write = || writer.write(&mut client);
+        group.without_election(|| with_repeated(interval, write, work_with_burst))?;
+
+        let wait_of_burst = sender.map(|sender| sender.longest_wait);
+        writer.longest_wait = writer.longest_wait.max(wait_of_burst.unwrap_or_default());
+        Ok(())
     }
 
-    /// Checks the data of one server, and returns some of its elements.
+    /// Checks the data that no burst hits on one server, and returns some of its elements.
     fn check(&self, position: usize) -> Result<Vec<Value>> {
+        let (shape, burst) = (self.cell.shape, self.cell.burst);
+        let is_hit = |number| burst.is_some_and(|it| number < it.other_keys() && it.hits(number));
+        let other_keys = (0..shape.amount.other_keys).filter(|number| !is_hit(*number));
+
         let mut client = self.group.client(position)?;
-        let (values, written) = (self.writer.lasting_values(), self.writer.written);
-        let samples = self.cell.shape.check(&mut client, values, written);
+        let (values, written) = (&self.writer.values, self.writer.written);
+        let samples = shape.check(&mut client, values, other_keys.count(), written);
         samples.with_context(|| format!("on server {position}"))
     }
 
-    /// All servers must have the data of the filling, and the small writes.
+    /// All servers must have the data of the filling, and the small writes. They must lack what the burst has removed.
     fn check_data(&self, samples: &[Value]) -> Result<()> {
         self.group.await_replicas()?;
         for position in 0..self.group.len() {
@@ -332,6 +362,12 @@ impl Scene<'_> {
                 self.check(position)? == samples,
                 "server {position} has other elements"
             );
+            if let Some(key) = self.cell.burst.and_then(Burst::removed_key) {
+                let mut client = self.group.client(position)?;
+                self.group.wait("the keys of the burst are gone", || {
+                    Ok(client.call(&["EXISTS", &key])?.integer() == Some(0))
+                })?;
+            }
         }
         Ok(())
     }
@@ -347,10 +383,13 @@ impl Scene<'_> {
         // A save after the filling is a cell of its own. A second save shows more only if it needs room beside the first.
         let is_covered = matches!(
             (self.cell.operation, self.cell.disk),
-            (Operation::Fill | Operation::Save, Disk::Roomy)
+            (
+                Operation::Fill | Operation::Save | Operation::ReplicaSave,
+                Disk::Roomy
+            )
         );
         if self.cell.has_usable_disk() && !is_covered {
-            save(&self.group)?;
+            self.group.without_election(|| save(&self.group))?;
         }
         self.group.nodes[primary].run("SET last yes").map(drop)
     }
