@@ -1,7 +1,7 @@
 //! Sorted sets: the bounds of ranges by score and by name, such as `(5` and `[a`.
 
 use dovetail_base::double::parse_bound;
-use dovetail_command::{CmdError, refuse};
+use dovetail_command::{CmdError, Ctx, Outcome, refuse};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_seam::value_type::PageReader;
 use std::ops::Range;
@@ -37,11 +37,15 @@ fn between(zset: ZsetRef<'_>, cuts: &Cuts<impl Cut, impl Cut>) -> Range<usize> {
     start..end
 }
 
+const NOT_A_FLOAT: &str = "ERR min or max is not a float";
+
 /// The lower or upper bound of a range of scores.
 #[derive(Clone, Copy, Debug)]
 struct ScoreBound {
     score: f64,
     is_exclusive: bool,
+    /// Whether the bound has no number, which Redis reads as 0.
+    is_empty: bool,
 }
 
 impl ScoreBound {
@@ -50,11 +54,12 @@ impl ScoreBound {
             [b'(', text @ ..] => (text, true),
             _ => (arg, false),
         };
-        let score = parse_bound(text).ok_or("ERR min or max is not a float")?;
+        let score = parse_bound(text).ok_or(NOT_A_FLOAT)?;
         debug_assert!(!score.is_nan(), "no score is above or below this bound");
         Ok(Self {
             score,
             is_exclusive,
+            is_empty: text.is_empty(),
         })
     }
 }
@@ -70,6 +75,14 @@ impl ScoreRange {
         let min = ScoreBound::read(min)?;
         let max = ScoreBound::read(max)?;
         Ok(Self { min, max })
+    }
+
+    /// Refuses a client's write with a bound that has no number, as from an unset variable. Reads page with such bounds.
+    pub(super) fn check_for_write(&self, ctx: &Ctx<'_>) -> Outcome {
+        if (self.min.is_empty || self.max.is_empty) && !ctx.replays_records() {
+            return refuse(NOT_A_FLOAT);
+        }
+        Ok(())
     }
 
     fn cuts(&self) -> Cuts<impl Cut, impl Cut> {

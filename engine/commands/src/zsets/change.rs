@@ -207,6 +207,7 @@ fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn zremrangebyscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = ScoreRange::read(args.get(2), args.get(3))?;
+    range.check_for_write(ctx)?;
     remove_range(ctx, args, "zremrangebyscore", |zset| range.ranks(zset))
 }
 

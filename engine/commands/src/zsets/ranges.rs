@@ -119,6 +119,9 @@ pub(crate) const SPECS: &[Spec] = &[
 /// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, RangeCommand::Store)?;
+    if let Bounds::Scores(range) = &request.bounds {
+        range.check_for_write(ctx)?;
+    }
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
 

@@ -172,7 +172,11 @@ fn page_in_target(ctx: &mut Ctx<'_>, to: &Key<'_>, moved: &[(&[u8], f64)]) -> Ou
 }
 
 fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !move_selected(ctx, args, Move::of_zmove(args)?)? {
+    let request = Move::of_zmove(args)?;
+    if let Selection::Scores(range) = request.selection {
+        range.check_for_write(ctx)?;
+    }
+    if !move_selected(ctx, args, request)? {
         ctx.reply.null_array();
     }
     Ok(())

@@ -205,7 +205,12 @@ fn score_bound(rng: &mut SmallRng) -> Vec<u8> {
     } else {
         score(rng)
     };
-    bound.extend(number.trim_ascii());
+    // Redis takes a bound without a number in writes too.
+    bound.extend(if number.is_empty() {
+        b"0"
+    } else {
+        number.trim_ascii()
+    });
     bound
 }
 
