@@ -45,6 +45,30 @@ pub(super) fn unescape(mut rest: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// The escape sequences of JSON in a text that has no quote and no `\uXXXX`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Escapes {
+    /// It has no backslash, or one that no encoder would have written.
+    NoneOrInvalid,
+    /// It has only sequences such as `\n`, which a path such as `C:\new` has too.
+    OnlyLetters,
+    /// It has a doubled backslash, and only valid sequences besides.
+    WithBackslash,
+}
+
+pub(super) fn escapes(text: &[u8]) -> Escapes {
+    let mut found = Escapes::NoneOrInvalid;
+    let mut bytes = text.iter();
+    while bytes.any(|byte| *byte == b'\\') {
+        found = found.max(match bytes.next() {
+            Some(b'\\') => Escapes::WithBackslash,
+            Some(letter) if b"bfnrt/".contains(letter) => Escapes::OnlyLetters,
+            _ => return Escapes::NoneOrInvalid,
+        });
+    }
+    found
+}
+
 /// The character that one or two sequences `\uXXXX` at the beginning of `text` stand for, and the rest of the text.
 pub(super) fn escaped_character(text: &[u8]) -> Option<(char, &[u8])> {
     let unit = |at: usize| {

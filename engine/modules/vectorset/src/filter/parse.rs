@@ -1,5 +1,6 @@
 //! Reads the text of a filter, and puts its operators behind their operands (the shunting-yard algorithm).
 
+use super::json::Escapes;
 use super::value::{List, Operator, Value};
 use super::{Instruction, json};
 use dovetail_base::number::parse_double;
@@ -231,7 +232,12 @@ impl<'t> Lexer<'t> {
         if text.contains(&quote) || (0..text.len()).any(has_character_code) {
             return Ok(Value::Escaped(text));
         }
-        Ok(Value::Text(text))
+        Ok(match json::escapes(text) {
+            _ if quote == b'\'' => Value::Text(text),
+            Escapes::NoneOrInvalid => Value::Text(text),
+            Escapes::WithBackslash => Value::Escaped(text),
+            Escapes::OnlyLetters => Value::MaybeEscaped(text),
+        })
     }
 
     /// Reads the rest of a list after its opening bracket.

@@ -80,6 +80,24 @@ fn a_text_with_an_escaped_quote_or_a_character_code_has_the_escape_sequences_of_
 }
 
 #[test]
+fn a_path_is_found_whether_an_encoder_has_quoted_it_or_not() {
+    let attributes = r#"{"path":"C:\\new","note":"a\nb","twice":"C:\\\\new"}"#;
+    for filter in [
+        r#".path=="C:\\new""#,
+        r#".path=="C:\new""#,
+        r#".path in ["C:\\new"]"#,
+        r#".note=="a\nb""#,
+        r#".note in ["a\nb"]"#,
+        r#""\n" in .note"#,
+        r#".twice!="C:\\new""#,
+        r".twice=='C:\\new'",
+        r".note!='a\nb'",
+    ] {
+        assert!(matches(filter, attributes), "{filter}");
+    }
+}
+
+#[test]
 fn in_finds_items_and_parts_of_texts() {
     assert_all(
         true,

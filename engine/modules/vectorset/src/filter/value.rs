@@ -15,6 +15,8 @@ pub(super) enum Value<'a> {
     Text(&'a [u8]),
     /// A string of JSON with escape sequences, without its quotes.
     Escaped(&'a [u8]),
+    /// A text in the expression whose backslashes may or may not begin escape sequences. It equals both readings.
+    MaybeEscaped(&'a [u8]),
     /// A list in the expression.
     List(&'a List<'a>),
     /// An array of JSON, without its brackets.
@@ -37,6 +39,7 @@ impl<'t> List<'t> {
         for item in items {
             if let Some(text) = item.text() {
                 list.texts.push(text);
+                list.texts.extend(item.other_text());
                 list.texts_as_numbers.extend(item.number());
             } else {
                 list.numbers.extend(item.number());
@@ -91,22 +94,43 @@ impl<'a> Value<'a> {
             Self::Null => Some(false),
             Self::Number(number) => Some(number != 0.0),
             Self::Text(text) => Some(!text.is_empty()),
-            Self::Escaped(_) | Self::List(_) | Self::Array(_) => Some(true),
+            Self::Escaped(_) | Self::MaybeEscaped(_) | Self::List(_) | Self::Array(_) => Some(true),
         }
     }
 
     fn text(self) -> Option<Cow<'a, [u8]>> {
         match self {
-            Self::Text(text) => Some(text.into()),
+            Self::Text(text) | Self::MaybeEscaped(text) => Some(text.into()),
             Self::Escaped(text) => Some(json::unescape(text).into()),
             _ => None,
         }
     }
 
+    /// The second reading of a text that has two.
+    fn other_text(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::MaybeEscaped(text) => Self::Escaped(text).text(),
+            _ => None,
+        }
+    }
+
+    /// Whether `test` holds for any reading of two texts. `None` unless both are texts.
+    fn any_reading(self, other: Self, test: impl Fn(&[u8], &[u8]) -> bool) -> Option<bool> {
+        let (one, two) = (self.text()?, other.text()?);
+        Some(
+            test(&one, &two)
+                || self.other_text().is_some_and(|one| test(&one, &two))
+                || other.other_text().is_some_and(|two| test(&one, &two)),
+        )
+    }
+
     /// The bytes that an operator may have to read.
     fn len(self) -> usize {
         match self {
-            Self::Text(bytes) | Self::Escaped(bytes) | Self::Array(bytes) => bytes.len(),
+            Self::Text(bytes)
+            | Self::Escaped(bytes)
+            | Self::MaybeEscaped(bytes)
+            | Self::Array(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -123,10 +147,9 @@ impl<'a> Value<'a> {
     fn equals(self, other: Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
-            _ => match (self.text(), other.text()) {
-                (Some(one), Some(other)) => one == other,
-                _ => self.order(other) == Some(Ordering::Equal),
-            },
+            _ => self
+                .any_reading(other, |one, other| one == other)
+                .unwrap_or_else(|| self.order(other) == Some(Ordering::Equal)),
         }
     }
 
@@ -152,8 +175,9 @@ impl<'a> Value<'a> {
                 Some(false)
             }
             _ => {
-                let mut texts = whole.text().zip(self.text()).into_iter();
-                Some(texts.any(|(whole, part)| memchr::memmem::find(&whole, &part).is_some()))
+                let contains =
+                    |whole: &[u8], part: &[u8]| memchr::memmem::find(whole, part).is_some();
+                Some(whole.any_reading(self, contains) == Some(true))
             }
         }
     }
