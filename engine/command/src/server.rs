@@ -78,6 +78,9 @@ pub trait Server {
     /// Notes one more such wait. It counts only if it `has_started` a read.
     fn note_cold_wait(&mut self, conn: ConnId, has_started: bool, now: Now);
 
+    /// The name that the client has given with `CLIENT SETINFO LIB-NAME`, or nothing.
+    fn library_name(&self, conn: ConnId) -> &[u8];
+
     /// Whether this server is a replica.
     fn is_replica(&self) -> bool;
     /// Whether the dataset is being loaded.

@@ -307,6 +307,12 @@ impl Server for Subsystems<'_> {
         self.persistence.is_loading()
     }
 
+    fn library_name(&self, conn: ConnId) -> &[u8] {
+        self.clients
+            .session(conn)
+            .map_or(&[], Session::library_name)
+    }
+
     fn redis_of_snapshot(&self) -> Option<(u64, u64)> {
         self.persistence.redis_of_snapshot()
     }

@@ -69,7 +69,11 @@ fn info_counts_refused_values(setup: &Setup) -> Result<()> {
     for (count, (document, error)) in (1..).zip(refused) {
         client.call(&["JSON.SET", "k", "$", r#"{"t":["a",null],"n":1,"v":[1,2]}"#])?;
         assert_eq!(info(&mut client, "num_docs")?, ":1");
+        // A direct write of an invalid vector would be refused.
+        client.run("SELECT 1")?;
         client.call(&["JSON.SET", "k", "$", document])?;
+        client.run("COPY k k DB 0 REPLACE")?;
+        client.run("SELECT 0")?;
         // Only an invalid vector keeps the whole document out.
         let documents = if document.contains("\"v\"") {
             ":0"

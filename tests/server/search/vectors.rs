@@ -178,7 +178,8 @@ fn a_changed_vector_counts_in_the_next_query(setup: &Setup) -> Result<()> {
         (words("HSET a n 7"), "a=0.25 b=1 c=4 d=9"),
         (words("DEL b"), "a=0.25 c=4 d=9"),
         (words("HDEL c v"), "a=0.25 d=9"),
-        (words("HSET d v short"), "a=0.25"),
+        (words("HSET d v short"), "a=0.25 d=9"),
+        (words("HSET d v "), "a=0.25"),
         (with_vector("HSET f v", &[0.0, 0.0]), "f=0 a=0.25"),
     ] {
         client.call(&change)?;
@@ -226,11 +227,12 @@ fn the_nearest_vector_of_a_json_document_counts(setup: &Setup) -> Result<()> {
     for (key, vectors) in [
         ("a", "[[9,0],[2,0],[1,0]]"),
         ("b", "[[0,1.5]]"),
-        ("short", "[[0,0],[1]]"),
-        ("text", r#"[[0,"x"]]"#),
         ("none", "[]"),
     ] {
         client.expect(&format!(r#"JSON.SET {key} $ {{"v":{vectors}}}"#), "+OK\r\n")?;
+    }
+    for misfit in ["[[0,0],[1]]", r#"[[0,"x"]]"#] {
+        assert!(client.say(&format!("JSON.SET a $.v {misfit}"))?.is_error());
     }
     expect(client, "i", NEAREST, &ORIGIN, "a=1 b=2.25")?;
     client.expect("JSON.SET a $.v[2][0] 5", "+OK\r\n")?;

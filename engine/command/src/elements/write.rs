@@ -143,6 +143,10 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
         return Ok(());
     }
 
+    if family.kind == Kind::Hash {
+        crate::module::check_fields(ctx, key.bytes, argv.clone())?;
+    }
+
     let expire_time = options.expire_time.unwrap_or_default();
     let is_changed = match expire_time {
         NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {

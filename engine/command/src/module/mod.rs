@@ -15,8 +15,9 @@ mod state;
 mod suspend;
 
 pub use state::{
-    CachePart, CacheParts, ModuleState, ModuleStates, SharedState, StateRef, dataset_replaced,
-    drop_blocks, propagate, state, state_changed,
+    CachePart, CacheParts, ModuleState, ModuleStates, PlannedWrite, SharedState, StateRef,
+    check_fields, check_write, checks_writes_to, dataset_replaced, drop_blocks, propagate, state,
+    state_changed,
 };
 pub use suspend::{elapsed_nanos, keep, may_suspend, resume, suspend};
 

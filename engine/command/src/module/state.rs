@@ -7,7 +7,7 @@
 
 use super::Module;
 use super::report::{Audience, Condition, Report};
-use crate::Ctx;
+use crate::{Ctx, Outcome};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::{KeyFilter, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
@@ -78,6 +78,19 @@ pub trait ModuleState: Any {
     /// before the next command, also in a transaction or a script, and may be repeated. The value may be cold: read it
     /// with [`with_value`](crate::cold::with_value).
     fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]);
+
+    /// Whether [`Self::check_write`] may refuse a write to this key of database 0. It must be quick.
+    fn checks_writes_to(&self, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// Judges a client's write to `key`, before anything is changed.
+    ///
+    /// # Errors
+    /// The reply, if the state could not follow that write.
+    fn check_write(&self, _ctx: &Ctx<'_>, _key: &[u8], _write: PlannedWrite<'_>) -> Outcome {
+        Ok(())
+    }
 
     /// All keys of database 0 were replaced, and perhaps the blocks too. A snapshot has brought its own blocks, after
     /// a flush those of this state are gone, and SWAPDB leaves them as they were.
@@ -156,6 +169,15 @@ pub trait ModuleState: Any {
 
     /// Asserts that the state agrees with itself and with the keys. Simulations call it between iterations.
     fn check(&self, keyspace: &Keyspace);
+}
+
+/// What a client is about to store in a key.
+#[derive(Clone, Copy, Debug)]
+pub enum PlannedWrite<'a> {
+    /// Fields of a hash, each followed by its value.
+    Fields(&'a [&'a [u8]]),
+    /// The whole value of a JSON key, in the packed form of its module.
+    Json(&'a [u8]),
 }
 
 // With `Debug` as a supertrait, the program would contain the formatting code of all implementations.
@@ -318,6 +340,44 @@ pub fn propagate(ctx: &mut Ctx<'_>, argv: &[&[u8]]) {
     if ctx.propagation.is_recording() {
         ctx.propagation.record(DbIndex(0), argv);
     }
+}
+
+/// Whether the running command must call [`check_write`] before it changes `key`. Replayed changes keep their effect.
+#[must_use]
+#[inline]
+pub fn checks_writes_to(ctx: &Ctx<'_>, key: &[u8]) -> bool {
+    ctx.keyspace.is_followed()
+        && ctx.db == DbIndex(0)
+        && !ctx.replays_records()
+        && ctx
+            .modules
+            .iter()
+            .any(|state| state.borrow().checks_writes_to(key))
+}
+
+/// Lets all states judge a write to `key`.
+///
+/// # Errors
+/// The reply of the first state that refuses it.
+pub fn check_write(ctx: &Ctx<'_>, key: &[u8], write: PlannedWrite<'_>) -> Outcome {
+    let mut states = ctx.modules.iter();
+    states.try_for_each(|state| state.borrow().check_write(ctx, key, write))
+}
+
+/// Like [`check_write`], for the fields and values `argv` of a hash. It does nothing unless a state [asks for that](checks_writes_to).
+///
+/// # Errors
+/// The reply of the first state that refuses them.
+#[inline]
+pub fn check_fields<'a>(
+    ctx: &Ctx<'_>,
+    key: &[u8],
+    argv: impl Iterator<Item = &'a [u8]>,
+) -> Outcome {
+    if !checks_writes_to(ctx, key) {
+        return Ok(());
+    }
+    check_write(ctx, key, PlannedWrite::Fields(&argv.collect::<Vec<_>>()))
 }
 
 /// Tells all states that the keys of database 0, or the blocks, were replaced.

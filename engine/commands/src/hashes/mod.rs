@@ -9,6 +9,7 @@ pub(crate) mod fields;
 pub(crate) mod scan;
 
 use dovetail_command::elements::{FIELDS, notify};
+use dovetail_command::module::check_fields;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
@@ -59,6 +60,8 @@ fn set_fields<'w>(
         argv.len() > 0 && argv.len().is_multiple_of(2),
         "a field has no value, or a new hash would be empty"
     );
+
+    check_fields(ctx, key.bytes, argv.clone())?;
 
     let limits = limits(ctx);
     let pairs = argv.len() / 2;

@@ -81,6 +81,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// The value of `CLIENT SETINFO LIB-NAME`.
+    pub(crate) fn library_name(&self) -> &[u8] {
+        &self.lib_name
+    }
+
     /// The state of a new connection.
     #[must_use]
     pub(crate) fn new(client_id: u64, socket_info: SocketInfo, now: Micros) -> Self {

@@ -24,6 +24,7 @@ pub use text::print;
 
 use document::Document;
 use dovetail_command::Module;
+use dovetail_command::module::PlannedWrite;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module;
 use persist::JSON;
@@ -45,4 +46,13 @@ pub fn document_of(entry: Entry<'_>) -> Option<ValueRef<'_>> {
     module::packed(entry, &JSON)
         .map(ValueRef::packed)
         .or_else(large)
+}
+
+/// Returns the root of the document that `write` would store, or `None` if it is for another type.
+#[must_use]
+pub fn planned_document(write: PlannedWrite<'_>) -> Option<ValueRef<'_>> {
+    match write {
+        PlannedWrite::Json(packed) => Some(ValueRef::packed(packed)),
+        PlannedWrite::Fields(_) => None,
+    }
 }

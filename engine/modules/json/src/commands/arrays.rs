@@ -1,7 +1,7 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
 use super::access::{DEFAULT_PATH, ErrorCode, is_legacy, parse_index, parse_json, position_of};
-use super::change::{Change, Match, Targets};
+use super::change::{Change, Match, Targets, check_edits};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
 use crate::document::ValueRef;
@@ -55,7 +55,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change, index: Option
     targets.charge_lookups()?;
 
     // A path can match the same array twice. `previous` is then its length after the earlier match.
-    let plan = targets.plan(|mut found, previous, edits| {
+    let mut plan = targets.plan(|mut found, previous, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
         };
@@ -71,6 +71,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change, index: Option
         Ok(Some(*previous.unwrap_or(&len) + args.len() - first))
     })?;
 
+    check_edits(ctx, &key, &mut plan.edits)?;
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, len| reply.count(*len))?;
     change.commit(ctx, &key, plan.edits, event);
     Ok(())
@@ -86,7 +87,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -
     // Charge the budget for scanning each match. If the path matches an array twice, `previous` is
     // the range that the earlier match has kept, and this match trims within it.
     targets.charge_lookups()?;
-    let plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
+    let mut plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
         };
@@ -101,6 +102,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -
         Ok(Some(kept))
     })?;
 
+    check_edits(ctx, &key, &mut plan.edits)?;
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
         reply.count(kept.len())
     })?;
@@ -139,6 +141,7 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) ->
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))
     })?;
 
+    check_edits(ctx, &key, &mut plan.edits)?;
     edit::sort(&mut plan.edits);
     let plan = plan.map(|popped, removals| {
         let Match { value, location } = popped.element?;

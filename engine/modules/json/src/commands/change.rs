@@ -14,7 +14,7 @@ use crate::document::tree::PACKED_MAX;
 use crate::document::{Document, ValueRef};
 use crate::path::{Path, PathBudget, Rules, is_portable, may_depend_on_rules};
 use dovetail_command::collections::notify_write;
-use dovetail_command::module::changed;
+use dovetail_command::module::{PlannedWrite, changed, check_write, checks_writes_to};
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::module;
@@ -404,6 +404,27 @@ impl<'e, R> Plan<'e, R> {
         }
         Ok(())
     }
+}
+
+/// Lets the search indexes refuse the packed `value` as the document at `key`.
+pub(super) fn check_document(ctx: &Ctx<'_>, key: &Key<'_>, value: &[u8]) -> Outcome {
+    if !checks_writes_to(ctx, key.bytes) {
+        return Ok(());
+    }
+    check_write(ctx, key.bytes, PlannedWrite::Json(value))
+}
+
+/// Like [`check_document`], for what `edits` would make of the document. Edits that only change strings and numbers need no check.
+pub(super) fn check_edits(ctx: &Ctx<'_>, key: &Key<'_>, edits: &mut [Edit<'_>]) -> Outcome {
+    if edits.is_empty() || !checks_writes_to(ctx, key.bytes) {
+        return Ok(());
+    }
+    let root = peek(ctx, key)?.ok_or(NO_KEY)?;
+
+    edit::sort(edits);
+    let mut new = Vec::new();
+    edit::rewrite(&root.to_packed(), edits, 0, &mut new);
+    check_write(ctx, key.bytes, PlannedWrite::Json(&new))
 }
 
 /// Applies the sorted `edits` to the document at `key`, counts the change and notifies `event`.

@@ -1,7 +1,7 @@
 //! The commands that remove values: `JSON.DEL` and `JSON.CLEAR`.
 
 use super::access::{budget_of, path_arg, peek, replays_redis_before};
-use super::change::{Change, Targets, keep_outermost};
+use super::change::{Change, Targets, check_edits, keep_outermost};
 use crate::document::edit::Action;
 use crate::document::packed::{self, Shape};
 use crate::path::{Node, Number, View};
@@ -41,7 +41,8 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Ou
         let edits = matches
             .into_iter()
             .map(|found| found.edit(Action::Remove(1)));
-        let edits = edits.collect();
+        let mut edits: Vec<_> = edits.collect();
+        check_edits(ctx, &key, &mut edits)?;
         change.commit(ctx, &key, edits, "json.del");
     }
 

@@ -1,7 +1,7 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
 use super::access::{ErrorCode, budget_of, check_growth, parse_json, parse_path, peek};
-use super::change::{Change, Match};
+use super::change::{Change, Match, check_document, check_edits};
 use super::errors::{NO_PATH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
 use crate::document::edit::{self, Action, Edit};
@@ -9,6 +9,7 @@ use crate::document::{DEPTH_MAX, Document, ValueRef, packed};
 use crate::path::{Node, Path, PathBudget, PathStep, View};
 use crate::text::{self, Narrow, Parsed};
 use dovetail_command::budget::{Budget, Limits};
+use dovetail_command::module::checks_writes_to;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Key;
@@ -33,6 +34,15 @@ enum Write<'v> {
 }
 
 impl Write<'_> {
+    /// Fails if the search indexes refuse the result.
+    fn check(&mut self, ctx: &Ctx<'_>, key: &Key<'_>) -> Outcome {
+        match self {
+            Self::Nothing => Ok(()),
+            Self::Whole(value) => check_document(ctx, key, value),
+            Self::Edits(edits) => check_edits(ctx, key, edits),
+        }
+    }
+
     /// Makes the change, and returns true unless there was nothing to do.
     fn perform(
         self,
@@ -66,7 +76,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Ou
         value.bytes = rounded;
     }
 
-    let write = plan_set(
+    let mut write = plan_set(
         ctx,
         change,
         &budget_of(ctx, args),
@@ -75,6 +85,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> Ou
         &value,
         condition,
     )?;
+    write.check(ctx, &key)?;
     let is_done = write.perform(ctx, change, &key, "json.set");
 
     if is_done && change.is_propagated_itself() && args.iter_from(4).any(|arg| is(arg, "fpha")) {
@@ -247,15 +258,20 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> O
         // The first check could not see that an earlier write multiplies the matches of a later path, or removes its place.
         let paths = writes.iter().map(|(key_index, _)| args.get(key_index + 1));
         let needs_check = writes.len() > 1 && !ctx.replays_records() && !are_independent(paths)?;
+        let is_indexed = checks_writes_to(ctx, key.bytes);
         // A new key accepts only the path of the root.
-        if (needs_check || change.is_trial())
+        if (needs_check || is_indexed || change.is_trial())
             && let Some(root) = peek(ctx, &key)?
         {
             budget.set_document(key.hash);
             let copy = dry_run(ctx, args, change, &budget, root, writes)?;
             if change.is_trial() {
                 change.store(ctx, &key, &copy.root().to_packed(), "json.mset");
+            } else if is_indexed {
+                check_document(ctx, &key, &copy.root().to_packed())?;
             }
+        } else if let Some((_, value)) = writes.last() {
+            check_document(ctx, &key, &value.bytes)?;
         }
     }
     if change.is_trial() {
@@ -354,7 +370,7 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> 
     let value = parse_json(ctx, args.get(3), ErrorCode::Omitted)?;
     let patch = Patch::new(&value.bytes);
 
-    let write = match root {
+    let mut write = match root {
         None => create(arg, &value)?,
         Some(root) => {
             let path = change.parse_path(ctx, arg)?;
@@ -372,6 +388,7 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>, change: &mut Change) -> 
         }
     };
 
+    write.check(ctx, &key)?;
     let is_done = write.perform(ctx, change, &key, "json.merge");
     reply_done(ctx, is_done)
 }

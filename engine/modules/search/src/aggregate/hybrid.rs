@@ -261,7 +261,7 @@ impl<'a> Hybrid<'a> {
     ) -> Result<[Search; 2], String> {
         let index = shared.borrow();
         let parse = |text, clause| {
-            let query = options.query(index.schema(), text, &ctx.config.search, &budget)?;
+            let query = options.query(&index, text, &ctx.config.search, &budget)?;
             let root = query.without_vectors();
             root.ok_or_else(|| format!("Vector expressions are not allowed in FT.HYBRID {clause}"))
         };

@@ -217,7 +217,7 @@ fn fitting<T>(
     valid
 }
 
-fn vector(blob: &[u8], expected: usize) -> Result<Value<'_>, String> {
+pub(super) fn vector(blob: &[u8], expected: usize) -> Result<Value<'_>, String> {
     match blob.len() {
         size if size == expected => Ok(Value::Vector(blob)),
         size => Err(format!(

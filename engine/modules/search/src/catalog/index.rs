@@ -8,7 +8,7 @@ use super::expire_times::{has_expired, next_of_fields, time_of_key};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::read_ahead::ScanAhead;
 use super::slots::Served;
-use super::source::{COLD_STEPS, Source, Values, number_at, text_at};
+use super::source::{COLD_STEPS, Source, Values, number, number_at, text_at};
 use super::texts::Texts;
 use super::versions::Pins;
 use crate::budget::RowBudget;
@@ -88,6 +88,8 @@ pub(crate) struct Index {
     unread: BTreeSet<Vec<u8>>,
     /// Changed keys that other indexes have left no time for; see [`Self::defer`].
     deferred: BTreeSet<Vec<u8>>,
+    /// The Chinese documents, if this build cannot split their texts into words.
+    unsplit: DocSet,
     pub(super) pins: Pins,
     failures: Failures,
     uses: u64,
@@ -162,6 +164,11 @@ impl Index {
     /// The number of documents that the counts of terms refer to: also the hidden ones.
     pub(crate) const fn counted_docs(&self) -> u64 {
         self.documents.len() as u64
+    }
+
+    /// Whether a search for a Chinese word could miss documents, because this build cannot split their texts.
+    pub(crate) fn has_unsplit_texts(&self) -> bool {
+        !self.unsplit.is_empty()
     }
 
     /// The documents that lack a field with INDEXMISSING.
@@ -334,6 +341,7 @@ impl Index {
             is_dropped: false,
             drops_before: 0,
             is_freed: false,
+            unsplit: DocSet::new(),
             is_queued: false,
         }
     }
@@ -436,7 +444,7 @@ impl Index {
         let put = |entry: Entry<'_>| {
             let budget = RowBudget::default();
             let is_put = match Source::of(entry, key_type) {
-                Some(source) if self.passes_filter(key, &source) => {
+                Some(source) if self.passes_filter(key, Some(&source), &|_| None) => {
                     let of_fields = next_of_fields(entry, &self.schema, now_ms);
                     let expire_time = of_key.into_iter().chain(of_fields).min();
                     self.put(key, &source, expire_time, buffers, sequence, &budget)
@@ -472,11 +480,21 @@ impl Index {
         outcome
     }
 
-    /// Whether FILTER is true for the key. It is not if it cannot be evaluated, as when a field is missing.
-    fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
+    /// Whether FILTER is true for the key. It is not if it cannot be evaluated, as when a field is missing. The fields
+    /// of a hash that are about to be `written` count instead of those in `source`.
+    pub(super) fn passes_filter<'w>(
+        &self,
+        key: &[u8],
+        source: Option<&Source<'_>>,
+        written: &dyn Fn(&[u8]) -> Option<&'w [u8]>,
+    ) -> bool {
         self.schema.filter.as_ref().is_none_or(|filter| {
             let budget = &RowBudget::default();
             let load = |path: &[u8]| {
+                if let Some(text) = written(path) {
+                    return Some(Value::text(text));
+                }
+                let source = source?;
                 source
                     .within(budget, || source.load(path, 1, budget))
                     .ok()?
@@ -485,7 +503,11 @@ impl Index {
                 let name = filter.properties()[position].as_slice();
                 match self.schema.field(name) {
                     Some((_, field)) if matches!(field.kind, FieldKind::Numeric) => {
-                        number_at(source, &field.path, budget).map(Value::Number)
+                        let found = match written(&field.path) {
+                            Some(text) => number(text).ok(),
+                            None => number_at(source?, &field.path, budget),
+                        };
+                        found.map(Value::Number)
                     }
                     Some((_, field)) => load(&field.path),
                     None if name == b"__key" => Some(Value::Text(key.into())),
@@ -587,6 +609,12 @@ impl Index {
 
     /// Indexes the texts of a document, unless they would give the terms that it has.
     fn put_texts(&mut self, doc: DocId, language: Language, texts: &mut Texts) {
+        if language.check_feature().is_err() {
+            self.unsplit.insert(doc);
+        } else {
+            self.unsplit.remove(doc);
+        }
+
         let schema = &self.schema;
         let analysis = Analysis {
             language,

@@ -15,6 +15,7 @@
 //! | `claims` | the memory of the rows of queries |
 //! | `versions` | the old versions of documents that paused queries need |
 //! | `index` | one index: how it takes a key, and scans the database |
+//! | `admission` | refuses a vector that no index can take |
 //! | `read_ahead` | reads the cold values of documents in batches |
 //! | `view` | an index and its keys as they were when a query began |
 //! | `originals` | the exact vectors of documents, for reranking |
@@ -23,6 +24,7 @@
 //! | `report` | the metrics and alerts for operators |
 //! | `saved` | the blocks in snapshots, and the commands for a rewritten AOF |
 
+mod admission;
 mod claims;
 mod copies;
 mod cursors;
@@ -63,8 +65,8 @@ use crate::schema::{Members, Schema};
 use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::module::report::{Audience, Condition, Report};
-use dovetail_command::module::{self, CachePart, CacheParts, ModuleState};
-use dovetail_command::{CmdError, Ctx};
+use dovetail_command::module::{self, CachePart, CacheParts, ModuleState, PlannedWrite};
+use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{EventClasses, KeyFilter, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_seam::index::{IndexType, Progress, Steps};
@@ -486,6 +488,14 @@ impl ModuleState for Catalog {
             }
             enqueue(&mut self.busy, shared, &mut index);
         }
+    }
+
+    fn checks_writes_to(&self, key: &[u8]) -> bool {
+        self.has_vector_index_for(key)
+    }
+
+    fn check_write(&self, ctx: &Ctx<'_>, key: &[u8], write: PlannedWrite<'_>) -> Outcome {
+        self.check_vectors(ctx, key, write)
     }
 
     fn dataset_replaced(&mut self, keyspace: &Keyspace) {

@@ -130,6 +130,8 @@ impl Values {
 
         match (node.view(), kind) {
             (View::Null, _) => {}
+            // Object mappers write an empty array or string for a vector that is not computed yet.
+            (View::Array, FieldKind::Vector(..)) if node.child_count() == 0 => {}
             (View::Number(number), FieldKind::Numeric) => self.numbers.push(float(number)),
             (_, FieldKind::Numeric) => {
                 self.skip("NUMERIC fields can only contain numeric or nulls")
@@ -149,7 +151,7 @@ impl Values {
     fn add_vector(&mut self, node: ValueRef<'_>, settings: &VectorSettings) -> Result<(), String> {
         let wanted = settings.dimension;
         let length = node.child_count();
-        if node.view() != View::Array || length == 0 {
+        if node.view() != View::Array {
             return Err("Empty array for vector field on JSON document".into());
         }
         if length != wanted {
@@ -221,13 +223,12 @@ impl<'e> Source<'e> {
         }))
     }
 
-    /// The language of the document: the one that its LANGUAGE_FIELD names if this build serves it, or else the index's.
+    /// The language of the document: the one that its LANGUAGE_FIELD names, or else the index's.
     pub(crate) fn language(&self, schema: &Schema) -> Language {
         let has_text = || schema.fields.iter().any(|field| field.text_bit() != 0);
         text_at(self, schema.language_field.as_deref())
             .filter(|_| has_text())
             .and_then(|name| Language::from_name(&name).or_else(|| Language::from_tag(&name)))
-            .filter(|language| language.check_feature().is_ok())
             .unwrap_or(schema.language)
     }
 
@@ -316,6 +317,7 @@ impl<'e> Source<'e> {
                             Ok(number) => values.numbers.push(number),
                             Err(problem) => values.skip(problem),
                         },
+                        FieldKind::Vector(..) if text.is_empty() => {}
                         _ => values.push(text),
                     }
                     Ok(true)
@@ -389,7 +391,7 @@ pub(super) fn number_at(source: &Source<'_>, path: &[u8], budget: &RowBudget) ->
 }
 
 /// A number in a hash.
-fn number(text: &[u8]) -> Result<f64, String> {
+pub(super) fn number(text: &[u8]) -> Result<f64, String> {
     /// The most bytes of the text that the error shows.
     const QUOTED_MAX: usize = 128;
     parse_score(text).ok_or_else(|| {

@@ -484,6 +484,7 @@ fn begin(
         dialect: options.dialect.unwrap_or(default_dialect),
         parameters: &[],
         language: index.schema().language,
+        has_unsplit_texts: index.has_unsplit_texts(),
         is_verbatim: true,
         expander: query::Expander::All,
         keeps_stop_words: true,

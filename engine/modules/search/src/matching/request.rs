@@ -8,7 +8,7 @@ use super::scores::Scoring;
 use super::search::Search;
 use crate::arguments::{ABSENT, MALFORMED, bad};
 use crate::budget::refusal;
-use crate::catalog::SharedIndex;
+use crate::catalog::{Index, SharedIndex};
 use crate::query::{self, Expander, Node, Proximity, Query, Reading, Test, metres_in};
 use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::{Language, utf8_lossy};
@@ -219,16 +219,18 @@ impl<'a> Request<'a> {
     /// Parses the query, and joins it with the filters.
     pub(crate) fn query(
         &self,
-        schema: &Schema,
+        index: &Index,
         text: &[u8],
         config: &Directives,
         budget: &Budget,
     ) -> Result<Query, String> {
+        let schema = index.schema();
         let reading = Reading {
             schema,
             dialect: self.dialect(config),
             parameters: &self.parameters,
             language: self.language.unwrap_or(schema.language),
+            has_unsplit_texts: index.has_unsplit_texts(),
             is_verbatim: self.is_verbatim,
             expander: self.expander,
             keeps_stop_words: self.keeps_stop_words,
@@ -262,7 +264,7 @@ impl<'a> Request<'a> {
         scores: Scores,
         budget: Budget,
     ) -> Result<Search, String> {
-        let query = self.query(shared.borrow().schema(), text, &ctx.config.search, &budget)?;
+        let query = self.query(&shared.borrow(), text, &ctx.config.search, &budget)?;
         Ok(self.search(ctx, shared, query, scores, budget))
     }
 

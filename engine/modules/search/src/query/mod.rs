@@ -237,6 +237,8 @@ pub(crate) struct Reading<'r> {
     /// PARAMS: names and values, sorted by name.
     pub(crate) parameters: &'r [(&'r [u8], &'r [u8])],
     pub(crate) language: Language,
+    /// Whether the index has Chinese documents whose words this build cannot find.
+    pub(crate) has_unsplit_texts: bool,
     /// VERBATIM: no stems, synonyms and phonetic codes.
     pub(crate) is_verbatim: bool,
     pub(crate) expander: Expander,

@@ -3,7 +3,9 @@
 use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
 use super::{Expander, Node, Proximity, Test};
-use crate::text::{self, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, chinese, phonetic, unescape};
+use crate::text::{
+    self, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, chinese, phonetic, unescape,
+};
 use dovetail_seam::index::{Pattern, TextFields};
 use std::ops::Range;
 
@@ -158,6 +160,7 @@ impl<'q> Parser<'q> {
         let token = self.take(TERMS)?;
         (0..distance).try_for_each(|_| self.require(b'%'))?;
         let term = plain(self.value(token)?);
+        self.check_findable(&term)?;
         Ok(self.leaf(Pattern::Fuzzy(term, distance)))
     }
 
@@ -169,6 +172,7 @@ impl<'q> Parser<'q> {
             return Ok(self.leaf(Pattern::Exact(empty)));
         }
 
+        self.check_findable(token.text)?;
         let language = self.reading.language;
         if self.needs_split(token.text) {
             self.spend(SPLIT_STEPS * token.text.len() as u64)?;
@@ -255,6 +259,14 @@ impl<'q> Parser<'q> {
         !self.reading.keeps_stop_words && self.reading.schema.stop_words.contains(word)
     }
 
+    /// Refuses a Chinese term if this build could not split all documents into words, because it would miss them.
+    fn check_findable(&self, term: &[u8]) -> Result<(), String> {
+        if self.reading.has_unsplit_texts && chinese::has_han(term) {
+            return Language::CHINESE.check_feature();
+        }
+        Ok(())
+    }
+
     /// Whether `term` may be several words. Unlike stems, they are needed in each part of a query.
     fn needs_split(&self, term: &[u8]) -> bool {
         self.reading.language.is_chinese() && !term.is_ascii()
@@ -278,6 +290,9 @@ impl<'q> Parser<'q> {
     /// The node for `pattern`. In Chinese, the text beside its stars can be a piece of one word or
     /// several words, so the node matches either.
     fn split_pattern(&self, pattern: Pattern) -> Result<Node, String> {
+        if let Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Wildcard(text) = &pattern {
+            self.check_findable(text)?;
+        }
         let (Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text)) = &pattern
         else {
             return Ok(self.leaf(pattern));
@@ -375,6 +390,7 @@ impl<'q> Parser<'q> {
     /// The term of a token. The empty one needs a field that can have it, unless it is the value of a parameter.
     fn term(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
         let term = plain(self.value(token)?);
+        self.check_findable(&term)?;
         if term.is_empty()
             && !token.is_parameter
             && let Some(scope @ 1..) = self.scope

@@ -47,6 +47,7 @@ fn reading(schema: &Schema, dialect: u8, is_verbatim: bool) -> Reading<'_> {
         dialect,
         parameters: PARAMETERS,
         language: Language::default(),
+        has_unsplit_texts: false,
         is_verbatim,
         expander: Expander::All,
         keeps_stop_words: false,

@@ -99,6 +99,11 @@ fn first_character(text: &[u8]) -> Option<(Class, usize)> {
     Some((class, character.len_utf8()))
 }
 
+/// Whether `text` has a Chinese character.
+pub(crate) fn has_han(text: &[u8]) -> bool {
+    (0..text.len()).any(|at| matches!(first_character(&text[at..]), Some((Class::Han, _))))
+}
+
 /// The shorter words inside a word, except single characters. With them, a query for "data" finds "database".
 pub(super) fn parts(word: &[u8]) -> Vec<Range<usize>> {
     /// The bytes of two usual characters. No single one has as many.

@@ -49,7 +49,7 @@ const LONGEST_WORD: usize = 128;
 pub(crate) struct Language(u8);
 
 impl Language {
-    const CHINESE: Self = Self(4);
+    pub(crate) const CHINESE: Self = Self(4);
 
     /// The language with this name, in any case.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {

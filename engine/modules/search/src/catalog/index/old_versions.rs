@@ -76,6 +76,7 @@ impl Index {
     fn free_unless_needed(&mut self, doc: DocId) {
         if !self.is_dropped && self.retired().contains(doc) && !self.pins.need(doc) {
             self.text.remove(doc);
+            self.unsplit.remove(doc);
             self.fields.iter_mut().for_each(|state| state.remove(doc));
             self.documents.free(doc);
         }

@@ -265,7 +265,7 @@ fn tree(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
     let index = index.borrow();
     let query = options
         .request
-        .query(index.schema(), args.get(2), config, &ctx.budget(args));
+        .query(&index, args.get(2), config, &ctx.budget(args));
     let query = query.map_err(CmdError::text)?;
     Ok(query::explain(&query, index.schema()))
 }
