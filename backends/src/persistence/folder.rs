@@ -534,6 +534,7 @@ impl Folder {
             _ => u64::MAX,
         };
         manifest.replace_base(base, first_kept);
+        manifest.is_own = true;
 
         if !matches!(kept, KeptIncrement::Temporary) {
             return Ok((self.commit(manifest)?, None));

@@ -3,7 +3,8 @@
 //! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
 //! add the replication offsets at the beginning and end of an incremental file. This server adds the length
 //! of every incremental file except the last. The manifest of a hot backup also has checksums: of the files, and
-//! in its first line, which other servers take for a comment, of itself. A comment can also hold the key of the [footers](super::footer).
+//! in its first line, which other servers take for a comment, of itself. Other comments hold the key of the [footers](super::footer),
+//! and say who has begun the AOF.
 //! Source: the behaviour and error texts of Redis 7.0 to 8.0 and Valkey 9.
 
 use super::checksum::{FileChecksum, hex};
@@ -24,6 +25,9 @@ const OWN_CHECKSUM: &str = "#DT:backup crc64=";
 
 /// The beginning of the line that has [`Manifest::footer_key`].
 const FOOTER_KEY: &str = "#DT:footer key=";
+
+/// The line that stands for [`Manifest::is_own`].
+const OWN: &str = "#DT:own";
 
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
@@ -137,6 +141,9 @@ pub struct Manifest {
     pub incrs: Vec<ManifestEntry>,
     /// The key of the [footer](super::footer) with which the last incremental file may end.
     pub footer_key: Option<u64>,
+    /// Whether the base file was made by a version that notes in the AOF when a script withholds a write. Any other server
+    /// drops this mark when it writes the manifest.
+    pub is_own: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,6 +206,7 @@ impl Manifest {
         if let Some(digits) = content.strip_prefix(FOOTER_KEY.as_bytes()) {
             self.footer_key = hex(digits);
         }
+        self.is_own |= content == OWN.as_bytes();
         if content.starts_with(b"#") {
             return Ok(());
         }
@@ -232,6 +240,9 @@ impl Manifest {
             for file in files {
                 write_line(&mut out, file, kind);
             }
+        }
+        if self.is_own {
+            out.extend(format!("{OWN}\n").as_bytes());
         }
         if let Some(key) = self.footer_key {
             out.extend(format!("{FOOTER_KEY}{key:016x}\n").as_bytes());

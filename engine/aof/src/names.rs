@@ -97,6 +97,32 @@ pub fn cut_off(name: &str, number: u64) -> String {
     format!("{name}.cut-{number}")
 }
 
+/// What stands between the name of a file and the number of its [`torn_end`].
+const TORN_END: &str = ".torn.cut-";
+
+/// The name of a file with the incomplete write that a start has cut off the file `name`. `number` counts such files of
+/// the whole AOF.
+#[must_use]
+pub fn torn_end(name: &str, number: u64) -> String {
+    format!("{name}{TORN_END}{number}")
+}
+
+/// The number in `torn`, if that is a name from [`torn_end`] for the AOF to which the file `name` belongs.
+#[must_use]
+pub fn torn_end_number(name: &str, torn: &str) -> Option<u64> {
+    let (original, number) = torn.rsplit_once(TORN_END)?;
+    parse_u64(number.as_bytes()).filter(|_| prefix_of(original) == prefix_of(name))
+}
+
+/// The prefix in a name from [`base`] or [`incr`]. The single file of Redis 6 has the prefix as its name.
+fn prefix_of(name: &str) -> &str {
+    let mut parts = name.rsplitn(4, '.');
+    match (parts.nth(1), parts.nth(1)) {
+        (Some("base" | "incr"), Some(prefix)) => prefix,
+        _ => name,
+    }
+}
+
 /// The temporary name of the incremental file after `appendonly` is turned on, until the first base file is written.
 #[must_use]
 pub fn incr_temporary(prefix: &str) -> String {

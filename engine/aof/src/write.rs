@@ -114,6 +114,9 @@ pub fn synced(out: &mut Vec<u8>, len: u64) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// The text of the annotation which says that a script has kept a write out of the AOF. Later commands may fail without it.
+pub const WITHHELD: &str = "WITHHELD";
+
 /// Writes SELECT: the next commands apply to database `index`.
 pub fn select(out: &mut Vec<u8>, index: u32) {
     command(out, [b"SELECT".as_slice(), index.to_string().as_bytes()]);

@@ -111,6 +111,8 @@ pub struct Propagation {
     aof_edits: Vec<AofEdit>,
     /// Whether any script since the start has withheld a change from the AOF or from the replicas.
     has_diverged: bool,
+    /// Whether a script has withheld a change from the AOF, and the AOF does not say so yet.
+    has_withheld: bool,
     /// The encoded commands that are propagated instead of the running command.
     replacement: Vec<u8>,
     replacement_records: usize,
@@ -539,6 +541,7 @@ impl Propagation {
             && self.forced.is_none()
             && self.targets == ChangeTargets::ALL
             && self.aof_edits.is_empty()
+            && !self.has_withheld
     }
 
     /// Like [`Self::end_command`] followed by a flush, for a command that [`Self::is_large_and_alone`]. Its large arguments are not
@@ -605,6 +608,7 @@ impl Propagation {
             "the number of records differs from what was written"
         );
 
+        self.has_withheld |= is_needed && !self.targets.log;
         if is_needed && (targets.log || targets.replicas) {
             self.select(db);
             let start = self.bytes.len();
@@ -656,6 +660,12 @@ impl Propagation {
     #[must_use]
     pub const fn has_diverged(&self) -> bool {
         self.has_diverged
+    }
+
+    /// Whether a script has withheld a change from the AOF since the last call.
+    #[inline]
+    pub fn take_withheld(&mut self) -> bool {
+        std::mem::take(&mut self.has_withheld)
     }
 
     /// Propagates the removal of a key that the server itself removed: it expired or was evicted.

@@ -13,7 +13,7 @@ mod log;
 mod settings;
 
 pub use backlog::{Backlog, BacklogFile};
-pub use cut_off::keep_cut_off;
+pub use cut_off::{keep_cut_off, keep_torn_end};
 pub use error::{PersistError, PersistResult, drop_damaged_command, shell_word};
 pub use files::{FileRole, Format, Save, SaveKind, StoredFile, StoredFiles, unfinished_stem};
 pub use history::{ColdFiles, History, HistoryRequest, HistoryStatus};

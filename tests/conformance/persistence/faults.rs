@@ -382,7 +382,7 @@ fn changes_between_aborted_rewrites_reach_the_right_files() {
         fixture.write_save(&save, number).unwrap();
         fixture.finish_save(save).unwrap();
         fixture.close().unwrap();
-        assert_eq!(fixture.manifest().lines().count(), 2);
+        assert_eq!(fixture.manifest().matches("file ").count(), 2);
         assert_eq!(fixture.restart(), number + 1);
     });
 }
@@ -567,7 +567,7 @@ fn a_base_that_cannot_be_installed_leaves_the_old_files() {
         fixture.until_released();
         assert!(!fixture.advance().needs_base);
         assert_eq!(fixture.look().number, fixture.number);
-        assert_eq!(fixture.manifest().lines().count(), 2);
+        assert_eq!(fixture.manifest().matches("file ").count(), 2);
     });
 }
 

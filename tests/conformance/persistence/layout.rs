@@ -33,7 +33,7 @@ pub(super) fn a_base_written_without_a_log_can_be_used_as_a_log<P: TestFolder>(
         let base = fixture.base(seq);
         assert_eq!(
             fixture.manifest(),
-            format!("file {base} seq {seq} type b\n")
+            format!("file {base} seq {seq} type b\n#DT:own\n")
         );
         fixture.until_names(&[base, format!("{LOG}.manifest")]);
     }
@@ -169,7 +169,7 @@ pub(super) fn a_new_base_replaces_the_older_files<P: TestFolder>(fixture: &mut F
         .len();
     let during = format!(
         "file {first} seq 1 type b\nfile {LOG}.1.incr.aof seq 1 type i bytes {len}\n\
-         file {LOG}.2.incr.aof seq 2 type i\n"
+         file {LOG}.2.incr.aof seq 2 type i\n#DT:own\n"
     );
     assert_eq!(fixture.manifest(), during);
     assert_eq!(fixture.look().number, 7);
@@ -177,7 +177,8 @@ pub(super) fn a_new_base_replaces_the_older_files<P: TestFolder>(fixture: &mut F
     fixture.append(1);
     fixture.finish_save(save).unwrap();
     fixture.append(1);
-    let after = format!("file {second} seq 2 type b\nfile {LOG}.2.incr.aof seq 2 type i\n");
+    let after =
+        format!("file {second} seq 2 type b\nfile {LOG}.2.incr.aof seq 2 type i\n#DT:own\n");
     assert_eq!(fixture.manifest(), after);
     assert_eq!(fixture.look().number, 9);
     let incr = format!("{LOG}.2.incr.aof");
@@ -208,7 +209,7 @@ pub(super) fn an_aborted_base_leaves_all_increments<P: TestFolder>(fixture: &mut
     assert_eq!(fixture.restart(), 9);
     fixture.append(1);
     fixture.save(SaveKind::Base);
-    assert_eq!(fixture.manifest().lines().count(), 2);
+    assert_eq!(fixture.manifest().matches("file ").count(), 2);
     assert_eq!(fixture.look().number, 10);
 }
 
@@ -249,7 +250,10 @@ pub(super) fn replaced_files_are_kept_if_configured<P: TestFolder>(fixture: &mut
     fixture.save(SaveKind::Base);
     let replaced = |fixture: &mut Fixture<P>| fixture.manifest().matches(" type h").count();
     assert_eq!(
-        (fixture.manifest().lines().count(), replaced(fixture)),
+        (
+            fixture.manifest().matches("file ").count(),
+            replaced(fixture)
+        ),
         (4, 2)
     );
     fixture.restart();

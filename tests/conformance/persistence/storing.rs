@@ -51,7 +51,10 @@ pub(super) fn a_log_begins_with_an_empty_base<P: TestFolder>(fixture: &mut Fixtu
     let base = fixture.base(1);
     let names = [incr(1), base.clone(), manifest_name()];
     fixture.until_names(&names);
-    let expected = format!("file {base} seq 1 type b\nfile {} seq 1 type i\n", incr(1));
+    let expected = format!(
+        "file {base} seq 1 type b\nfile {} seq 1 type i\n#DT:own\n",
+        incr(1)
+    );
     assert_eq!(fixture.manifest(), expected);
     let path = fixture.log_path(&base);
     let bytes = fixture.contents(&path);
@@ -254,7 +257,8 @@ pub(super) fn a_torn_end_is_truncated_and_the_log_continues<P: TestFolder>(
         fixture.restart();
         fixture.append(3);
         let manifest = fixture.manifest();
-        let name = manifest.lines().last().unwrap().split(' ').nth(1).unwrap();
+        let last = manifest.lines().rfind(|line| line.starts_with("file "));
+        let name = last.unwrap().split(' ').nth(1).unwrap();
         let path = fixture.log_path(name);
         let mut bytes = fixture.contents(&path);
         bytes.extend_from_slice(&record(99)[..20]);
@@ -440,7 +444,10 @@ pub(super) fn a_log_switched_on_at_runtime_replaces_an_older_one<P: TestFolder>(
     fixture.finish_save(save).unwrap();
     fixture.append(1);
     let base = fixture.base(10);
-    let after = format!("file {base} seq 10 type b\nfile {} seq 6 type i\n", incr(6));
+    let after = format!(
+        "file {base} seq 10 type b\nfile {} seq 6 type i\n#DT:own\n",
+        incr(6)
+    );
     assert_eq!(fixture.manifest(), after);
     assert_eq!(fixture.look().number, 42);
     fixture.until_names(&[base, incr(6), manifest_name()]);

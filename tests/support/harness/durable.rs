@@ -549,7 +549,7 @@ pub fn manifest(dir: &Path) -> Result<Vec<(String, u64, String)>> {
     let path = aof_folder(dir).join("appendonly.aof.manifest");
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     text.lines()
-        .filter(|line| !line.starts_with("#DT:footer "))
+        .filter(|line| !line.starts_with("#DT:footer ") && *line != "#DT:own")
         .map(|line| {
             let words: Vec<&str> = line.split(' ').collect();
             ensure!(words.len() >= 6 && words[0] == "file", "{line:?}");

@@ -213,6 +213,7 @@ impl Opener<'_> {
 
         let mut manifest = Manifest {
             base: Some(base),
+            is_own: true,
             ..Manifest::default()
         };
         let increment = self.add_increment(&mut manifest)?;

@@ -41,6 +41,8 @@ pub(super) struct Log {
     settings: Settings,
     /// The files that were loaded, to notice if they change before the AOF is opened.
     loaded_files: Option<Vec<StoredFile>>,
+    /// Whether their manifest has the mark of this version.
+    has_loaded_own_files: bool,
     open: Option<OpenAof>,
 }
 
@@ -50,6 +52,7 @@ impl Log {
             files,
             settings,
             loaded_files: None,
+            has_loaded_own_files: false,
             open: None,
         }
     }
@@ -81,6 +84,7 @@ impl Persistence for Log {
         let mut opener = self.opener();
         let stored = opener.find_after_crash()?;
         opener.folder.verify_checksums()?;
+        self.has_loaded_own_files = opener.folder.manifest().is_own;
         self.loaded_files = Some(stored.files.clone());
         Ok(stored)
     }
@@ -150,6 +154,10 @@ impl Persistence for Log {
 impl AppendLog for Log {
     fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
         Ok(self.files.cut(&part.path, len)?)
+    }
+
+    fn has_found_own_files(&self) -> bool {
+        self.has_loaded_own_files
     }
 
     fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()> {

@@ -4,7 +4,7 @@ use super::super::files::Files;
 use super::super::folder::Folder;
 use dovetail_aof::footer::{self, DataEnd};
 use dovetail_seam::disk::{Disk, Open};
-use dovetail_seam::persistence::{PersistError, PersistResult, Settings, keep_cut_off};
+use dovetail_seam::persistence::{PersistError, PersistResult, Settings, keep_torn_end};
 use std::path::Path;
 
 /// A failed fsync stops the writes, so the bytes that it has lost are near the end. Reading more from the device would slow
@@ -39,7 +39,7 @@ pub(super) fn recover_last_file(
     let dropped = match end.later.end - len {
         0 => "no data".to_owned(),
         // The incomplete write was not confirmed, so a full disk need not stop the start.
-        bytes => match keep_cut_off(&mut **files.disk(), &path, end.later) {
+        bytes => match keep_torn_end(&mut **files.disk(), &path, end.later) {
             Ok(kept) => format!(
                 "{bytes} bytes of an incomplete write. They are kept in {}",
                 kept.display()

@@ -161,8 +161,8 @@ group! {
         /// What a replica does when a command from its primary fails. With `ignore`, it keeps running, stops
         /// before that write, and requests a full resync. If `replica-read-only` or
         /// `replica-ignore-maxmemory` is `no`, it instead skips a write that fails because its data differs.
-        /// `panic-on-replicas` shuts the replica down. `panic` does the same, and also refuses to start if a
-        /// command in the append-only file fails.
+        /// `panic-on-replicas` shuts the replica down. `panic` does the same, and also refuses to start if any
+        /// command in the append-only file fails, even one that another server has written.
         propagation_error_behavior: PropagationError = PropagationError::Ignore,
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
 

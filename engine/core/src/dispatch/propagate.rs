@@ -182,9 +182,8 @@ pub(crate) fn flush_units(
     replication: &mut Replication,
     now: Now,
 ) {
-    let batch = propagation.complete_batch(replication.db());
     let has_reader = persistence.keeps_aof() || replication.needs_changes();
-    if batch.bytes.is_empty() || !has_reader {
+    if propagation.complete_units().is_empty() || !has_reader {
         return;
     }
     debug_assert!(
@@ -192,11 +191,18 @@ pub(crate) fn flush_units(
         "changes were recorded before a reader could get all of them"
     );
 
+    let follows_withheld = propagation.take_withheld();
+    let batch = propagation.complete_batch(replication.db());
     if persistence.keeps_aof() {
-        let records = match replication.describe_batch(propagation, persistence.progress()) {
+        let mut records = match replication.describe_batch(propagation, persistence.progress()) {
             Some(described) => described.into(),
             None => propagation.for_aof(batch.bytes),
         };
+        if follows_withheld {
+            let mut note = Vec::new();
+            dovetail_aof::write::annotation(&mut note, dovetail_aof::write::WITHHELD);
+            records.to_mut().splice(..0, note);
+        }
         persistence.append(now, &records, batch.end_offset);
     }
 

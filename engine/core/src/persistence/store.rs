@@ -130,6 +130,11 @@ impl Store {
         backend.keep_ignored(suffix)
     }
 
+    /// Whether this version has begun or rewritten the AOF that was found at the start.
+    pub(super) fn has_found_own_aof(&mut self) -> bool {
+        self.log().is_some_and(|log| log.has_found_own_files())
+    }
+
     /// Puts the backend to use, for all changes from `offset` on. If it begins with an empty base file, that file has `seed`.
     pub(super) fn begin(
         &mut self,

@@ -101,7 +101,8 @@ impl Trial<'_> {
         let scenario = Single::new(&command)?;
         let mut has_lost_writes = false;
         for state in self.record(&scenario, &command, &self.format(1)?)? {
-            let verified = self.verify(&scenario, &command, &state);
+            // Under `appendfsync no`, a torn value before later writes would stop the start.
+            let verified = self.verify(&scenario, self.command, &state);
             has_lost_writes |= verified.is_err_and(|error| error.is::<LostWrites>());
         }
         let why = "`appendfsync no` has lost no write, so the other rows prove nothing";

@@ -1,5 +1,6 @@
 //! Damage to an AOF that the server has written with its defaults: the start destroys nothing, and loads no wrong value.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -115,6 +116,15 @@ fn a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced(setup: &Setup) -> Re
     let member = logging(setup).option("replication-mode", "quorum");
     refuses(&member, with_hole("no", kill)?, &["from the other members"])?;
 
+    // Without syncs, the hole may be older than any power failure.
+    let unsynced = logging(setup)
+        .option("disk", "system")
+        .option("appendfsync", "no");
+    let refusal = refused(&unsynced, with_hole("no", kill)?)?;
+    run_advice(&refusal.log)?;
+    let (dir, _) = loads(&unsynced, refusal.dir, &[("before", "1")])?;
+    ensure!(kept_orders(dir.path())? == ORDERS);
+
     let (dir, log) = loads(&logging(setup), with_hole("no", kill)?, &[("before", "1")])?;
     ensure!(
         kept_orders(dir.path())? == ORDERS && log.contains(".cut-1"),
@@ -154,13 +164,135 @@ fn each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof(setup: &Setup) 
         let log;
         (dir, log) = loads(&launch, dir, &[("a", "1"), ("b", "2")])?;
 
-        let kept = cut_off(dir.path(), INCR, number);
-        ensure!(
-            fs::read(&kept)? == end && log.contains(&format!("{INCR}.cut-{number}")),
-            "{log}"
-        );
+        let name = format!("{INCR}.torn.cut-{number}");
+        let kept = aof_folder(dir.path()).join(&name);
+        ensure!(fs::read(&kept)? == end && log.contains(&name), "{log}");
         ensure!(fs::metadata(kept)?.permissions().mode() & 0o077 == 0);
     }
+    Ok(())
+}
+
+fn only_the_last_torn_ends_are_kept_and_no_other_copy_is_deleted(setup: &Setup) -> Result<()> {
+    let others = [
+        "appendonly.aof.1.incr.aof.cut-1",
+        "other.aof.1.incr.aof.torn.cut-1",
+    ];
+    let mut dir = Folder::new(LONE).file(INCR, two()).make()?;
+    let folder = aof_folder(dir.path());
+    for name in others
+        .into_iter()
+        .chain(["appendonly.aof.7.base.aof.torn.cut-8"])
+    {
+        fs::write(folder.join(name), "kept")?;
+    }
+
+    for _ in 0..4 {
+        fs::write(folder.join(INCR), [two(), b"*3\r\n$3".to_vec()].concat())?;
+        (dir, _) = loads(
+            &with_plain_files(logging(setup)),
+            dir,
+            &[("a", "1"), ("b", "2")],
+        )?;
+    }
+
+    let mut copies = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        copies.insert(entry?.file_name().to_string_lossy().into_owned());
+    }
+    copies.retain(|name| name.contains(".cut-"));
+    let torn = (10..=12).map(|number| format!("{INCR}.torn.cut-{number}"));
+    ensure!(
+        copies == torn.chain(others.map(String::from)).collect(),
+        "{copies:?}"
+    );
+    Ok(())
+}
+
+/// Removes `command` from the last file, together with all checksums.
+fn remove_by_hand(dir: &TempDir, command: &str) -> Result<()> {
+    let record = records(&[command]);
+    edit(dir, &record, |bytes, at| {
+        bytes.drain(at..at + record.len());
+        let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+        let others = lines.filter(|line| !line.starts_with(b"#DT:"));
+        *bytes = others.flatten().copied().collect();
+    })
+}
+
+fn a_write_that_fails_after_an_edit_stops_the_start_until_its_loss_is_accepted(
+    setup: &Setup,
+) -> Result<()> {
+    for (preamble, origin) in [
+        ("yes", "nothing"),
+        ("no", "nothing"),
+        ("yes", "snapshot"),
+        ("no", "rewrite"),
+    ] {
+        let launch = logging(setup).option("aof-use-rdb-preamble", preamble);
+        let mut dir = TempDir::new()?;
+        if origin == "snapshot" {
+            let server = start_in_dir(&setup.launch().option("appendonly", "no"), dir)?;
+            server.client()?.run("SAVE")?;
+            dir = stop(server)?;
+        }
+        let server = start_in_dir(&launch, dir)?;
+        let mut client = server.client()?;
+        if origin == "rewrite" {
+            client.run("BGREWRITEAOF")?;
+            client.await_field("aof_rewrite_in_progress", "0")?;
+        }
+        for command in ["MSET a 1 b 2", "DEL a", "RPUSH a x", "DEL b", "RPUSH b x"] {
+            client.run(command)?;
+        }
+        let mut dir = stop(server)?;
+
+        // Accepting the first loss does not accept the second.
+        for command in ["DEL a", "DEL b"] {
+            remove_by_hand(&dir, command)?;
+            let refusal = refused(&launch, dir).context(origin)?;
+            let log = &refusal.log;
+            ensure!(
+                log.contains("'RPUSH' at byte") && !log.contains("set_repl"),
+                "{log}"
+            );
+            run_advice(log)?;
+            dir = stop(start_in_dir(&launch, refusal.dir)?)?;
+        }
+        loads(&launch, dir, &[("a", "1"), ("b", "2")])?;
+    }
+    Ok(())
+}
+
+fn a_failing_write_of_another_server_does_not_stop_the_start(setup: &Setup) -> Result<()> {
+    let failing = records(&["SELECT 0", "LSET none 0 x"]);
+    let foreign = Folder::new(LONE).file(INCR, [two(), failing.clone()].concat());
+    loads(&logging(setup), foreign.make()?, &[("a", "1"), ("b", "2")])?;
+
+    // Redis appends without a checksum, and leaves the manifest as it is.
+    let server = logging(setup).start()?;
+    server.client()?.run("SET a 1")?;
+    let dir = stop(server)?;
+    edit(&dir, b"#DT:", |bytes, _| bytes.extend(failing))?;
+    let server = start_in_dir(&logging(setup), dir)?;
+    server.client()?.run("SET b 2")?;
+    loads(&logging(setup), stop(server)?, &[("a", "1"), ("b", "2")]).map(drop)
+}
+
+fn a_large_write_may_build_on_one_that_a_script_has_withheld_from_everyone(
+    setup: &Setup,
+) -> Result<()> {
+    let server = logging(setup).start()?;
+    let mut client = server.client()?;
+    let script = "redis.set_repl(redis.REPL_NONE) redis.call('RPUSH', 'list', 'x')";
+    client.call(&["EVAL", script, "0"])?;
+    ensure!(
+        !client
+            .call(&["LSET", "list", "0", &"y".repeat(100_000)])?
+            .is_error()
+    );
+
+    let (_, log) = loads(&logging(setup), stop(server)?, &[])?;
+    ensure!(log.contains("redis.set_repl"), "{log}");
     Ok(())
 }
 
@@ -262,6 +394,10 @@ one_poller!(
     a_hole_in_a_value_is_cut_off_only_if_it_was_never_synced,
     an_idle_server_notes_what_it_has_synced,
     each_torn_end_is_kept_in_a_file_that_is_as_private_as_the_aof,
+    only_the_last_torn_ends_are_kept_and_no_other_copy_is_deleted,
+    a_write_that_fails_after_an_edit_stops_the_start_until_its_loss_is_accepted,
+    a_failing_write_of_another_server_does_not_stop_the_start,
+    a_large_write_may_build_on_one_that_a_script_has_withheld_from_everyone,
     a_final_flushall_can_be_removed_by_hand,
     a_final_flushall_can_be_removed_before_the_note_of_a_shutdown,
     an_earlier_command_can_be_removed_together_with_the_checksums,

@@ -155,6 +155,7 @@ impl OpenAof {
         let manifest = Manifest {
             base: listed.base.clone(),
             incrs: listed.incrs.clone(),
+            is_own: listed.is_own,
             ..Manifest::default()
         };
 

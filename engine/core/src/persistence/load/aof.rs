@@ -2,8 +2,7 @@
 //!
 //! Invariant: no command of the AOF is skipped silently. If this server cannot execute a command, loading ends, and
 //! the error names the file, the offset and the command. If a command fails because of the data, it is reported, and
-//! loading goes on. That can happen in a valid AOF: a script may have kept earlier changes out of the AOF, or failed
-//! after a change.
+//! `failures` decides at the end whether the server may start.
 
 use super::aof_tail::{end_aof, refuse_damage};
 use super::snapshot::apply_key_load_delay;
@@ -123,6 +122,7 @@ pub(super) fn load_commands(
     }
 
     drop(dispatcher);
+    loading.failures.end_file();
     end_aof(server, loading, &part.reader)?;
     Ok(true)
 }
@@ -152,13 +152,8 @@ fn replay_some(
             }
         };
 
-        dispatcher
-            .ctx
-            .server
-            .persistence
-            .load
-            .evidence
-            .add_item(&item);
+        dispatcher.ctx.server.persistence.evidence().add_item(&item);
+        loading.failures.add_item(&item);
         if let AofItem::Annotation(text) = item {
             read_annotation(loading, text);
         }
@@ -238,17 +233,12 @@ fn replay(
     offset: u64,
 ) -> LoadResult<()> {
     loading.commands += 1;
-    dispatcher
-        .ctx
-        .server
-        .persistence
-        .load
-        .evidence
-        .begin_command(offset);
+    let evidence = dispatcher.ctx.server.persistence.evidence();
+    evidence.begin_command(offset);
     let done = replay_aof_command(dispatcher, command, args);
 
     let name = &loading.file().name;
-    if let Some(question) = dispatcher.ctx.server.persistence.load.evidence.question() {
+    if let Some(question) = dispatcher.ctx.server.persistence.evidence().question() {
         let [command, key] = [0, 1].map(|index| shown(args.try_get(index).unwrap_or_default()));
         return Err(format!(
             "The append only file {name} has the command '{command}' for the key '{key}' at byte {offset}, but {question}"
@@ -307,11 +297,11 @@ fn report_failure(
     offset: u64,
     error: &[u8],
 ) -> LoadResult<()> {
-    loading.failed += 1;
+    loading.failures.add();
 
     let behavior = ctx.config.replication.propagation_error_behavior;
     let stops = behavior == PropagationError::Panic;
-    if !stops && loading.failed > FAILURES_LOGGED_MAX {
+    if !stops && loading.failures.count() > FAILURES_LOGGED_MAX {
         return Ok(());
     }
 

@@ -7,17 +7,21 @@ use crate::replication::record_dropped_tail;
 use crate::server_state::ServerState;
 use dovetail_aof::checksum::SECTOR_BYTES;
 use dovetail_aof::{AofError, Reader, Tail};
+use dovetail_config::AppendFsync;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{
-    AofEnd, StoredFile, drop_damaged_command, keep_cut_off, shell_word,
+    AofEnd, StoredFile, drop_damaged_command, keep_cut_off, keep_torn_end, shell_word,
 };
 
-/// What happens if the disk does not take a copy of the bytes that are to be cut off.
+/// The bytes that are to be cut off. The kind decides how long their copy stays, and whether the start needs one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WithoutCopy {
-    /// They are cut off anyway, because they were never confirmed, or the operator has given them up.
-    Cut,
-    Refuse,
+enum Cut {
+    /// They hold no complete write. Only the newest such copies stay.
+    TornEnd,
+    /// They may hold complete writes, which the operator has given up.
+    GivenUp,
+    /// They have complete writes that were not synced yet. Without a copy, the start fails.
+    UnsyncedWrites,
 }
 
 /// Finishes loading the current file, which `reader` has read as far as it can. If its end is incomplete, truncates the file if that
@@ -42,21 +46,20 @@ pub(super) fn end_aof(
         loading.stream.note_torn_end();
     }
 
-    let (what, cut, without_copy) = match tail {
+    let (what, cut, kind) = match tail {
         Tail::Complete => {
             loading.end = aof_end(reader.offset(), reader);
             return Ok(());
         }
-        Tail::Record { cut } => ("ends inside a command", cut, WithoutCopy::Cut),
-        Tail::Transaction { cut } => ("ends inside a transaction", cut, WithoutCopy::Cut),
-        Tail::Zeros { cut, .. } => ("ends with zeros", cut, WithoutCopy::Cut),
+        Tail::Record { cut } => ("ends inside a command", cut, Cut::TornEnd),
+        Tail::Transaction { cut } => ("ends inside a transaction", cut, Cut::TornEnd),
+        Tail::Zeros { cut, .. } => ("ends with zeros", cut, Cut::TornEnd),
         Tail::Edited { cut } => return drop_stale_checksum(server, loading, reader, cut),
         Tail::Hole {
             cut,
             is_last_batch: true,
-        } => ("ends with a torn value", cut, WithoutCopy::Cut),
-        // The other members may count on the later writes.
-        Tail::Hole { cut, .. } if server.replication.is_linearizable() => {
+        } => ("ends with a torn value", cut, Cut::TornEnd),
+        Tail::Hole { cut, .. } if needs_writes_after_hole(server) => {
             let file = loading.file();
             let advice = advice_on_damage(server, file);
             return Err(format!(
@@ -67,13 +70,13 @@ pub(super) fn end_aof(
         Tail::Hole { cut, .. } => (
             "has a torn value among its unsynced writes",
             cut,
-            WithoutCopy::Refuse,
+            Cut::UnsyncedWrites,
         ),
     };
     expect_truncatable(server, loading, &format!("it {what} at byte {cut}"))?;
 
     let name = loading.file().name.clone();
-    let outcome = cut_off(server, loading, reader, cut, without_copy)?;
+    let outcome = cut_off(server, loading, reader, cut, kind)?;
     let line = format!(
         "!!! Warning: short read while loading the AOF file {name}!!! It {what}: {outcome}"
     );
@@ -81,6 +84,12 @@ pub(super) fn end_aof(
     let line = "AOF loaded anyway because aof-load-truncated is enabled";
     server.host.log(log_event::AOF_TRUNCATED, line);
     Ok(())
+}
+
+/// Whether the writes after a damaged value count, although no line says that they were synced. The other members of a
+/// linearizable shard may rely on them. Under `appendfsync no`, such lines are missing however old the writes are.
+fn needs_writes_after_hole(server: &ServerState) -> bool {
+    server.replication.is_linearizable() || server.config.persistence.appendfsync == AppendFsync::No
 }
 
 /// Cuts off the checksum line at `cut`, some of whose commands were removed by hand. That loses no write.
@@ -100,7 +109,7 @@ fn drop_stale_checksum(
         return Err(format!("{what}. {}", advice_on_damage(server, file)));
     }
 
-    let outcome = cut_off(server, loading, reader, cut, WithoutCopy::Cut)?;
+    let outcome = cut_off(server, loading, reader, cut, Cut::TornEnd)?;
     let line = format!("{what}: {outcome}");
     server.host.log(log_event::AOF_TRUNCATED, &line);
     Ok(())
@@ -159,7 +168,7 @@ fn drop_damaged_tail(
     }
 
     record_dropped_tail(server).map_err(|error| error.to_string())?;
-    let outcome = cut_off(server, loading, reader, cut, WithoutCopy::Cut)?;
+    let outcome = cut_off(server, loading, reader, cut, Cut::GivenUp)?;
     let line = format!(
         "!!! Warning: corrupt AOF file tail in {}!!! {error}. AOF loaded anyway because \
          aof-load-corrupt-tail-max-size is {lost_max}: {outcome}",
@@ -177,7 +186,7 @@ fn cut_off(
     loading: &mut Loading,
     reader: &Reader,
     cut: u64,
-    without_copy: WithoutCopy,
+    kind: Cut,
 ) -> LoadResult<String> {
     let file = loading.file().clone();
     let lost = file.len.saturating_sub(cut);
@@ -185,10 +194,14 @@ fn cut_off(
 
     if server.persistence.can_cut(&server.config) {
         let disk = server.persistence.disk();
-        let kept = keep_cut_off(&mut *disk.borrow_mut(), &file.path, cut..file.len);
+        let keep = match kind {
+            Cut::TornEnd => keep_torn_end,
+            Cut::GivenUp | Cut::UnsyncedWrites => keep_cut_off,
+        };
+        let kept = keep(&mut *disk.borrow_mut(), &file.path, cut..file.len);
         outcome = match kept {
             Ok(kept) => format!("{outcome}. They are kept in {}", kept.display()),
-            Err(error) if without_copy == WithoutCopy::Cut => {
+            Err(error) if kind != Cut::UnsyncedWrites => {
                 format!("{outcome}. They cannot be kept: {error}")
             }
             Err(error) => {

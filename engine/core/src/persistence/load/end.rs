@@ -1,6 +1,7 @@
 //! The end of loading: the new dataset is served, or the process ends.
 
 use super::author::Evidence;
+use super::failures::expect_no_lost_writes;
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, flush_all, seconds};
 use crate::dispatch::update_recording;
@@ -22,6 +23,13 @@ use dovetail_seam::persistence::{AofStart, FileRole};
 
 /// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
 pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> Option<Loaded> {
+    if loading.reason == LoadReason::Start
+        && let Err(why) = expect_no_lost_writes(server, &loading)
+    {
+        fail_loading(&mut server.shutdown, &why);
+        return None;
+    }
+
     end_loading(server, &loading);
     if loading.reason == LoadReason::Start {
         return continue_storing(server, loading);
@@ -107,7 +115,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
         // After a failed command or a repair, the data may not be those that the marker describes.
-        marker: if loading.failed == 0 && !loading.has_losses {
+        marker: if loading.failures.count() == 0 && !loading.has_losses {
             loading.marker
         } else {
             None
@@ -152,7 +160,7 @@ fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<Stream
         replication.suspect_own_changes();
     }
 
-    if loading.failed > 0 || loading.has_losses || loading.stream.is_edited() {
+    if loading.failures.count() > 0 || loading.has_losses || loading.stream.is_edited() {
         None
     } else if replication.is_linearizable() {
         // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.
@@ -210,13 +218,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         "a part of the dataset was not loaded"
     );
 
-    if loading.failed > 0 {
-        let failed = loading.failed;
-        let commands = loading.commands;
-        let line = format!(
-            "{failed} of {commands} commands of the append only file ended with an error. They may have failed in \
-             the same way before, or a script has kept earlier changes out of the file (redis.set_repl)"
-        );
+    if let Some(line) = loading.failures.summary(loading.commands) {
         server.host.log(log_event::LOAD_COMMAND_FAILED, &line);
     }
     if loading.skipped > 0 {

@@ -9,6 +9,7 @@ mod aof;
 mod aof_tail;
 pub(super) mod author;
 pub(crate) mod end;
+mod failures;
 mod opaque;
 pub(super) mod reload;
 pub(crate) mod snapshot;
@@ -46,6 +47,7 @@ use dovetail_seam::host::Headroom;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{abandon_resync, drop_second_dataset, fail_loading, finish_loading};
+use failures::Failures;
 use reload::{Reload, may_reload};
 use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
@@ -84,6 +86,11 @@ impl LoadState {
 }
 
 impl PersistenceState {
+    /// What the AOF that is being loaded has shown about its authors.
+    const fn evidence(&mut self) -> &mut Evidence {
+        &mut self.load.evidence
+    }
+
     /// Sets the progress of loading. `None` when it has ended.
     fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
         self.load.progress = load;
@@ -154,9 +161,9 @@ struct Loading {
     carried: BTreeMap<StoredType, u64>,
     /// The number of empty keys that were skipped.
     skipped: u64,
-    /// How many commands of the AOF have run, and how many of them have failed.
+    /// How many commands of the AOF have run.
     commands: u64,
-    failed: u64,
+    failures: Failures,
     /// Whether a repair has discarded values of the checkpoint.
     has_losses: bool,
     /// Set if `aof-load-corrupt-tail-max-size` has dropped the end of the AOF.
