@@ -67,9 +67,15 @@ impl Comparison {
     fn compare_data(&mut self, server: Name) -> Result<(), Breach> {
         let is_fleeting_key_over = SystemTime::now() > self.fleeting_until;
         let mut of_redis = None;
-        self.in_each_group(|group, _| {
+        self.in_each_group(|group, layout| {
             let host = group.host(server);
             let found = data::read(host.client()?)?;
+            // Redis answers from whatever it has, even if it has never reached its primary.
+            let is_cut_off = layout.source_of(server).is_none();
+            if is_cut_off && found.iter().any(|(_, reply)| data::is_awaited(reply)) {
+                return Ok(());
+            }
+
             let expected = of_redis.get_or_insert_with(|| found.clone());
             for ((command, reply), (_, expected)) in found.iter().zip(expected) {
                 ensure!(
@@ -81,9 +87,11 @@ impl Comparison {
             }
 
             if is_fleeting_key_over {
-                let exists = host.run("EXISTS fleeting")? == Value::Integer(1);
+                let reply = host.client()?.say("EXISTS fleeting")?;
+                let is_gone =
+                    reply == Value::Integer(0) || (is_cut_off && data::is_awaited(&reply));
                 ensure!(
-                    !exists,
+                    is_gone,
                     "on {server}, the fleeting key has outlived its TTL"
                 );
             }

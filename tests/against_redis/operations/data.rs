@@ -115,3 +115,11 @@ pub(crate) fn read(client: &mut Client) -> Result<Vec<(&'static str, Value)>> {
     let replies = client.pipeline(&commands)?;
     Ok(READS.iter().copied().zip(replies).collect())
 }
+
+/// Whether `reply` says that a replica has never had the data of its primary.
+pub(crate) fn is_awaited(reply: &Value) -> bool {
+    reply.is_error()
+        && reply
+            .text()
+            .starts_with("LOADING This replica has not received")
+}

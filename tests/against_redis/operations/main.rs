@@ -13,7 +13,9 @@
 //! - Redis leaves the snapshot of a full sync on the disk even if persistence is off. So such a server loses its files
 //!   whenever it ends, like a container without a volume.
 //!
-//! They also avoid a circle of three replicas. Data can flow in it until its last link is down, which is a race on Redis too.
+//! Only the data of a replica that has never reached its primary are not compared, because Dovetail refuses to show them.
+//!
+//! The scripts also avoid a circle of three replicas. Data can flow in it until its last link is down, which is a race on Redis too.
 //!
 //! In these scripts, an operator changes the roles. In those of `outages`, Sentinel or a cluster does.
 //!

@@ -124,6 +124,7 @@ fn a_replica_ignores_nonsense_from_its_primary(setup: &Setup) -> Result<()> {
             // Without the listener, another server could get its port, and the replica the data of that server.
             let _listener = served.join().map_err(|_| anyhow::anyhow!("a panic"))??;
             replica.assert_alive()?;
+            replica.client()?.run("REPLICAOF NO ONE")?;
             replica.client()?.expect("GET old", "$5\r\nvalue\r\n")?;
             replicate_from(&replica, right.port())?;
             ensure_same_data(&[&right, &replica])
@@ -162,6 +163,9 @@ fn a_replica_keeps_its_data_if_a_large_module_value_cannot_be_loaded(setup: &Set
     talk(&mut stream, ("+PONG\r\n", "+OK\r\n", resync))?;
 
     replica.wait_log("Failed trying to load the MASTER synchronization DB")?;
+    until("the load is abandoned", || {
+        Ok((!replica.client()?.say("REPLICAOF NO ONE")?.is_error()).then_some(()))
+    })?;
     replica.client()?.expect("GET old", "$5\r\nvalue\r\n")
 }
 
@@ -234,8 +238,9 @@ fn a_server_that_follows_itself_or_its_own_replica_still_serves_clients(
     client.expect("SET key value", "+OK\r\n")?;
     replicate_from(&alone, alone.port())?;
     alone.wait_log(CIRCLE)?;
-    client.expect("GET key", "$5\r\nvalue\r\n")?;
+    client.expect("PING", "+PONG\r\n")?;
     client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+    client.expect("GET key", "$5\r\nvalue\r\n")?;
     client.expect("SET key other", "+OK\r\n")?;
 
     // Two servers can follow each other, as in Redis. They must keep their data.

@@ -21,6 +21,7 @@ mod identity;
 mod linearizable;
 mod members;
 mod mixed_servers;
+mod new_replicas;
 mod published_messages;
 mod real_cuts;
 mod replies;

@@ -112,7 +112,8 @@ fn damage(primary: &Launch, replica: &Launch) -> Result<()> {
     // The replica must not serve data from the damaged snapshot.
     proxy.refuse(true);
     if proxy.accepted() == 1 {
-        client.expect("GET old", "$5\r\nvalue\r\n")?;
+        // GET is refused, because the key is not the primary's.
+        client.run("DEBUG OBJECT old")?;
     }
     proxy.refuse(false);
     ensure_same_data(&[&primary, &replica])

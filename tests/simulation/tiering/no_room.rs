@@ -150,9 +150,15 @@ fn a_replica_without_room_asks_for_snapshots_more_and_more_seldom() {
 
 #[test]
 fn a_replica_without_room_stops_loading_a_file_until_its_store_works_again() {
-    let mut pair = Pair::new(Cause::FailedDisk, "replica-read-only no");
+    let mut pair = Pair::new(Cause::FailedDisk, "");
     // A replica that has data receives the snapshot into a file.
-    assert_eq!(pair.ask("SET own key"), Value::ok());
+    for command in [
+        "REPLICAOF NO ONE",
+        "SET own key",
+        "REPLICAOF 127.0.0.1 6379",
+    ] {
+        assert_eq!(pair.ask(command), Value::ok());
+    }
     pair.primary.fill(0..VALUES);
     pair.expect_stop_and_recovery(Micros::from_secs(5));
 }

@@ -34,7 +34,7 @@ group! {
         "masterauth" | "primaryauth", Kind::Secret, Mutable, Live;
 
         /// Whether a replica serves possibly stale reads while it is disconnected from its primary or still
-        /// synchronizing.
+        /// synchronizing. A replica that has never had its primary's data refuses reads in any case.
         replica_serve_stale_data: bool = true,
         "replica-serve-stale-data" | "slave-serve-stale-data", Kind::Bool, Mutable, Live;
 

@@ -110,6 +110,7 @@ impl Replicator {
                 position,
                 has_aof,
                 may_lack_writes,
+                may_have_followed,
                 expired,
                 marker,
             } => {
@@ -118,6 +119,9 @@ impl Replicator {
                 let position = position.map(|position| *position);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
                 let has_intact_aof = has_aof && !may_lack_writes;
+                if let Some(leading) = server.replication.role.leading_mut() {
+                    leading.may_have_followed = may_have_followed;
+                }
                 begin_role(server, position, has_intact_aof, marker.is_some());
                 // Without a position, a replica cannot always tell that the keys which it offers were deleted on purpose.
                 if position.is_none() && !may_lack_writes {

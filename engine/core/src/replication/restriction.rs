@@ -18,6 +18,11 @@ pub(crate) enum ReplicationRestriction {
         /// Whether writes would be refused even if the replica were in sync.
         is_read_only: bool,
     },
+    /// Commands that use the dataset are refused: the replica has never had the data of its primary.
+    LacksData {
+        /// Whether writes would be refused even if the replica had them.
+        is_read_only: bool,
+    },
     /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
     TooFewReplicas,
     /// Commands that use the dataset are refused: no majority confirms that this server is the primary.
@@ -69,7 +74,9 @@ impl Replication {
     pub(crate) fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
         match self.restriction {
             ReplicationRestriction::None if !self.is_replica() => false,
-            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
+            ReplicationRestriction::Stale { .. }
+            | ReplicationRestriction::LacksData { .. }
+            | ReplicationRestriction::BehindReplica => true,
             _ => self.needs_majority || writes(),
         }
     }
@@ -80,7 +87,16 @@ impl Replication {
         const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
         match self.restriction {
             ReplicationRestriction::None | ReplicationRestriction::ReadOnly => READ_ONLY,
-            ReplicationRestriction::Stale { is_read_only } if is_read_only && writes => READ_ONLY,
+            ReplicationRestriction::Stale { is_read_only }
+            | ReplicationRestriction::LacksData { is_read_only }
+                if is_read_only && writes =>
+            {
+                READ_ONLY
+            }
+            // Client libraries retry after LOADING, or ask another server.
+            ReplicationRestriction::LacksData { .. } => {
+                "LOADING This replica has not received the data of its master yet. See master_link_status in INFO."
+            }
             ReplicationRestriction::Stale { .. } => {
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
             }
@@ -108,6 +124,13 @@ impl Replication {
             .then(|| (primary.host(), primary.port()))
     }
 
+    /// Notes that this replica has lost the data of its primary, or has got them. Call [`Self::update_restriction`] next.
+    pub(crate) fn set_lacks_data(&mut self, lacks_data: bool) {
+        if let Some(primary) = self.primary_mut() {
+            primary.lacks_data = lacks_data;
+        }
+    }
+
     /// Updates which commands are refused.
     pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
         self.restriction = self.restriction_at(now, config);
@@ -130,6 +153,7 @@ impl Replication {
             Some(primary) if !primary.is_online() && !serves_stale_data => {
                 Refuses::Stale { is_read_only }
             }
+            Some(primary) if primary.lacks_data => Refuses::LacksData { is_read_only },
             Some(_) if is_read_only => Refuses::ReadOnly,
             Some(_) => Refuses::None,
             None if self.needs_majority && !self.is_confirmed_primary() => {

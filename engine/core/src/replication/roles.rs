@@ -27,6 +27,7 @@ use crate::server_state::ServerState;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
 use dovetail_config::{ReplicaOf, Text};
+use dovetail_dataset::keyspace::Db;
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
@@ -241,6 +242,13 @@ fn become_replica(ctx: &mut ServerCtx<'_>, mut upstream: Upstream, relation: Rel
                 let line = "FAILOVER aborted: this server is no longer the master";
                 ctx.host.log(log_event::FAILOVER_ABORTED, line);
             }
+            // Data that were never in a stream cannot be those of another server.
+            let has_shared = replication.is_streaming || leading.may_have_followed;
+            let is_blank = replication.blank_id.is_some()
+                && replication.followed_id.is_none()
+                && ctx.keyspace.iter().all(Db::is_empty);
+            upstream.lacks_data = upstream.promotion().is_none() && (is_blank || !has_shared);
+
             let last_change = replication.last_change.unwrap_or(replication.backlog.end());
             replication.last_change = replication.is_streaming.then_some(last_change);
         }

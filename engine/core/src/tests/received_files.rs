@@ -2,7 +2,7 @@
 
 use super::migrate::ResolvingHost;
 use super::replication::{HISTORY, greet, info};
-use super::snapshot_loading::{await_snapshot, snapshot};
+use super::snapshot_loading::{await_snapshot, snapshot, write_old_key};
 use super::units::finish_scripts;
 use super::*;
 use dovetail_seam::disk::{Disk, DiskJob, DiskResult, FileId, FinishedSync, NullDisk, Open, Sync};
@@ -96,7 +96,7 @@ fn rig() -> (Rig, usize) {
     parts.disk = Rc::new(RefCell::new(FileDisk::default()));
     let mut rig = Rig::with(parts);
     let client = rig.connect();
-    rig.run(client, &["SET old 1"]);
+    write_old_key(&mut rig, client);
     (rig, client)
 }
 

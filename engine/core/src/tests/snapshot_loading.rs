@@ -4,6 +4,7 @@ use super::delayed_replies::rig_without_acknowledgements;
 use super::migrate::ResolvingHost;
 use super::replication::{HISTORY, follow_primary, greet, info, rig_with};
 use super::*;
+use crate::replication::roles::start_streaming;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::AfterVisit;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions, Writer};
@@ -45,6 +46,20 @@ pub(super) fn await_snapshot(rig: &mut Rig, client: usize, len: usize) -> usize 
     primary
 }
 
+/// Stores the key `old` as a part of a replication stream, so that a replica serves it.
+pub(super) fn write_old_key(rig: &mut Rig, client: usize) {
+    start_streaming(&mut rig.engine.server.ctx());
+    rig.run(client, &["SET old 1"]);
+}
+
+fn ensure_lacks_data(rig: &mut Rig, client: usize) {
+    let reply = rig.run(client, &["DBSIZE"]);
+    assert!(
+        reply.starts_with("-LOADING This replica has not"),
+        "{reply}"
+    );
+}
+
 fn info_line(rig: &mut Rig, peer: usize, line: &str) -> bool {
     let text = rig.run(peer, &["INFO persistence"]);
     text.lines().any(|known| known == line)
@@ -59,7 +74,7 @@ fn an_empty_replica_loads_the_snapshot_while_receiving_and_shows_it_when_complet
     for piece in first.chunks(7) {
         rig.send(primary, piece);
         rig.end_iteration();
-        assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
+        ensure_lacks_data(&mut rig, client);
     }
     assert_eq!(info(&mut rig, client, "master_sync_in_progress"), "1");
     // The first change arrives together with the end of the snapshot.
@@ -102,7 +117,7 @@ fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
     let bytes = snapshot(&["MSET a 1 b 2"]);
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
     let watching = rig.connect();
-    rig.run(client, &["SET old 1"]);
+    write_old_key(&mut rig, client);
     rig.run(watching, &["WATCH old"]);
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(primary, &bytes[..20]);
@@ -159,7 +174,8 @@ fn a_replica_that_has_flushed_for_a_broken_transfer_is_empty_and_has_no_offset()
     rig.end_iteration();
     rig.closed(primary);
     rig.end_iteration();
-    assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
+    ensure_lacks_data(&mut rig, client);
+    assert!(rig.engine.server.keyspace.peek_db(DbIndex(0)).is_empty());
     assert_eq!(info(&mut rig, client, "master_repl_offset"), "0");
     assert!(rig.engine.server.replication.position().is_none());
 }
@@ -181,7 +197,7 @@ fn flushdb_keeps_the_old_data_if_replies_wait_for_replicas() {
 fn a_damaged_or_incomplete_snapshot_leaves_the_old_data() {
     let bytes = snapshot(&["MSET a 1 b 2"]);
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
-    rig.run(client, &["SET old 1"]);
+    write_old_key(&mut rig, client);
     let mut damaged = bytes.clone();
     damaged[bytes.len() - 10] ^= 1;
     let primary = await_snapshot(&mut rig, client, bytes.len());

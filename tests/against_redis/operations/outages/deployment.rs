@@ -241,7 +241,13 @@ impl Deployment {
             let Life::Restarted(program) = server.life else {
                 return Ok(true);
             };
-            let has_keys = !keys(&server.node)?.is_empty();
+            // A replica without the data of its primary refuses KEYS.
+            let has_keys = server
+                .node
+                .client()?
+                .info_of("keyspace")?
+                .get("db0")
+                .is_some();
             if self.watcher.accepts_restarted(program, has_keys) {
                 return Ok(true);
             }

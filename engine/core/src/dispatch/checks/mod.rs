@@ -455,6 +455,7 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
         ReplicationRestriction::AwaitsLog => request
             .any
             .intersects(USES_DATA.union(Flags::MAY_REPLICATE)),
+        ReplicationRestriction::LacksData { .. } => request.any.intersects(USES_DATA),
         _ => writes,
     };
 
@@ -497,7 +498,15 @@ fn check_linearizable(
         return Ok(());
     }
 
-    let admitted = check_role(ctx, request).and_then(|()| check_confirmed(ctx, flags, command));
+    let role = check_role(ctx, request);
+    let confirmed = check_confirmed(ctx, flags, command);
+    let admitted = match ctx.server.replication.restriction() {
+        // A client that wants the primary must look for it, and not wait for this replica.
+        ReplicationRestriction::LacksData { .. } if !request.any.intersects(Flags::WRITE) => {
+            confirmed.and(role)
+        }
+        _ => role.and(confirmed),
+    };
     if admitted.is_err() {
         ctx.server.replication.note_refused_client(ctx.conn);
         return admitted;

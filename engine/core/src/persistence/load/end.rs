@@ -109,7 +109,12 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     let is_blank = !is_emptied && loading.commands == 0 && server.keyspace.iter().all(Db::is_empty);
     server.persistence.load.has_loaded_history = !is_blank;
 
+    // A replica's snapshots and base files name its stream, but the AOFs of other servers do not.
+    let is_conclusive = is_snapshot_only || server.persistence.store.has_found_own_aof();
+    let may_have_followed = !is_blank && (loading.position.id.is_some() || !is_conclusive);
+
     Some(Loaded::Stored {
+        may_have_followed,
         position: position.map(Box::new),
         has_aof: !is_snapshot_only && !loading.parts.is_empty(),
         may_lack_writes: is_blank || loading.has_dropped_tail,
@@ -183,6 +188,8 @@ pub(super) fn abandon_resync(server: &mut ServerState, loading: &mut Loading) {
     }
     reset_after_loading(server, loading);
     flush_all(server);
+    server.replication.set_lacks_data(true);
+    server.update_restriction();
 
     // The files may have the last copy of the old data. As in Redis, the empty dataset is no reason to replace them.
     let persistence = &mut server.persistence;

@@ -271,6 +271,8 @@ pub(crate) enum Loaded {
         has_aof: bool,
         /// The files may lack writes that a replica has: they were blank, or their damaged end was dropped.
         may_lack_writes: bool,
+        /// The data may come from a primary, even if their position is unknown.
+        may_have_followed: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,
         /// The last marker, if the dataset is that of a linearizable shard.

@@ -16,6 +16,8 @@ pub(in crate::replication) struct Leading {
     pub(in crate::replication) check: Option<RestartCheck>,
     /// Whether this server has started as a primary, and no REPLICAOF NO ONE has confirmed that.
     pub(in crate::replication) has_role_from_start: bool,
+    /// Whether the loaded data may come from a primary, even if their position is unknown.
+    pub(in crate::replication) may_have_followed: bool,
     /// Whether this primary is known to have lost no acknowledged write in its restart.
     pub(in crate::replication) is_complete: bool,
     /// Whether the position of the loaded data comes from the annotations of an AOF that was not closed.

@@ -212,6 +212,8 @@ pub(crate) struct Upstream {
     /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
     /// every write that it has acknowledged.
     pub(in crate::replication) was_online: bool,
+    /// Whether the dataset is no state, not even an old one, of the primary's or its predecessors'.
+    pub(in crate::replication) lacks_data: bool,
     /// In a cluster: when this replica last heard from its previous primary. Set only while it still has the data of
     /// that primary.
     pub(in crate::replication) predecessor_contact: Option<Micros>,
@@ -271,6 +273,7 @@ impl Upstream {
             stop_reason: None,
             leftover: None,
             was_online: false,
+            lacks_data: false,
             predecessor_contact: None,
             next_ack: now,
             awaits_first_change: false,
@@ -302,6 +305,7 @@ impl Upstream {
         // A replica that returns to the same primary still has the data that it received from it.
         let is_same = relation == Relation::Same || previous.is_at(&self.host, self.port);
         self.was_online = previous.was_online && is_same;
+        self.lacks_data = previous.lacks_data;
         if relation != Relation::Unknown {
             self.predecessor_contact = previous.last_contact(now);
         }
@@ -361,6 +365,11 @@ impl Upstream {
         self.ancestors = report
             .map(|report| dataset_summary.ancestors_of(report))
             .unwrap_or_default();
+
+        // Only an operator or a cluster attaches a replica to strange data. Any other primary has merely lost its history.
+        let is_new = !self.was_online && self.data_loss_policy == DataLossPolicy::Everything;
+        let is_strange = report.is_some_and(|report| dataset_summary.is_unrelated_to(report));
+        self.lacks_data |= is_new && is_strange && !promotes;
 
         if promotes {
             handshake.send_failover_psync(id, offset, out);
@@ -536,6 +545,7 @@ impl Upstream {
         );
         self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
         self.was_online = true;
+        self.lacks_data = false;
         self.seeds = SeedAttempts::default();
         self.stop_reason = None;
         self.data_loss_policy = DataLossPolicy::Nothing;

@@ -280,6 +280,8 @@ impl Follower {
         stream: StreamLoader,
     ) {
         server.replication.db = db;
+        server.replication.set_lacks_data(false);
+        server.update_restriction();
         if let Some(conn) = server.clients.get_mut(PRIMARY) {
             conn.session_mut().select(db);
         }

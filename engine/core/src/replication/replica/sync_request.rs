@@ -91,6 +91,7 @@ pub(in crate::replication) fn end_handshake(
         server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
     }
     send_bytes(server, ticket, &request);
+    server.update_restriction();
     Ok(())
 }
 

@@ -106,6 +106,16 @@ impl DatasetSummary {
         known
     }
 
+    /// Whether these data and those of `other` have no replication ID in common.
+    #[must_use]
+    pub(crate) fn is_unrelated_to(&self, other: &ServerReport) -> bool {
+        let theirs = self.ancestors_of(other);
+        let mut own = self.ancestors.ids().chain(self.position.map(|(id, _)| id));
+        !own.any(|id| {
+            id != ReplicationId::NONE && (id == other.history.id || theirs.end_of(id).is_some())
+        })
+    }
+
     /// How many keys a primary must have at least to replace this dataset, if the replication IDs do not show who is
     /// ahead.
     #[must_use]

@@ -76,7 +76,15 @@ impl Scenario for Replica {
         let nobody = ReservedPort::new()?;
         let command = command.with(&format!("--replicaof 127.0.0.1 {}", nobody.number()));
         let replica = command.start(&machines[0], &self.port)?;
-        lists::check(&replica, promised[LIVE])?;
+        // Before its first resync is on the disk, a replica has promised nothing, and refuses reads.
+        let refuses_reads = replica
+            .client()?
+            .say("DBSIZE")?
+            .text()
+            .starts_with("LOADING");
+        if !refuses_reads || promised[LIVE].iter().any(|length| *length > 0) {
+            lists::check(&replica, promised[LIVE])?;
+        }
 
         replica.ask(&format!(
             "REPLICAOF 127.0.0.1 {}",
