@@ -9,7 +9,7 @@ use crate::cluster::{is_for_bus, pass_to_bus};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::persistence::feed_snapshot;
 use crate::process::use_poller;
-use crate::replication::{forget_replica, on_member_event};
+use crate::replication::{forget_replica, on_inquiry_event, on_member_event};
 use crate::shutdown::handle_signals;
 use dovetail_base::{ConnId, ListenerPurpose};
 use dovetail_seam::machine::{Action, ConnectTicket};
@@ -173,6 +173,7 @@ impl Engine {
                 .replicator
                 .on_event(server, &mut self.loader, ticket, event),
             Purpose::Member => on_member_event(server, ticket, event),
+            Purpose::Inquiry => on_inquiry_event(server, ticket, &event),
             Purpose::Fanout => self.fanouts.on_event(server, ticket, &event),
             Purpose::Admission => self.node.on_admission_event(server, ticket, event),
             Purpose::SlotMigration => self.node.on_event(server, ticket, event),

@@ -208,7 +208,7 @@ log_events! {
     REPLICA_SNAPSHOT_SENT Notice "replica-snapshot-sent" "The snapshot for a diskless full resync was sent.";
     REPLICA_SNAPSHOT_FAILED Warning "replica-snapshot-failed" "The snapshot could not be sent to replicas.";
     REPLICA_SYNCED Notice "replica-synced" "A replica finished synchronizing.";
-    REPLICA_NEEDS_MODULE Warning "replica-needs-module" "The dataset contains module types that a replica does not, or might not, support.";
+    REPLICA_NEEDS_MODULE Warning "replica-needs-module" "A replica has skipped a command that it does not know, or might not support the module types of the dataset.";
     REPLICA_REPLIED Warning "replica-replied" "A replica was disconnected for sending a command that generated a reply.";
     REPLICA_DROPPED Warning "replica-dropped" "A replica was disconnected.";
     PRIMARY_CONNECTING Notice "primary-connecting" "This replica is connecting to its primary.";

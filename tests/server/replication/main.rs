@@ -28,6 +28,7 @@ mod replies;
 mod role_changes;
 mod scans;
 mod shard;
+mod skipped_writes;
 mod snapshots;
 mod tiering;
 mod unneeded_snapshots;

@@ -37,6 +37,8 @@ pub(crate) enum Purpose {
     Fanout,
     /// The proof of a node that wants to join the cluster.
     Admission,
+    /// The question to a replica whether it knows some commands.
+    Inquiry,
 }
 
 /// The state that the engine stores with an outgoing connection.

@@ -32,6 +32,7 @@ pub(crate) use primary::replicas::{Replica, SnapshotParts, Stage};
 pub(crate) use primary::restart::primary_in_cluster;
 pub(crate) use primary::resync::forget_replica;
 pub(crate) use primary::send::note_overrun;
+pub(crate) use primary::skipped_writes::on_inquiry_event;
 pub(crate) use primary::wait;
 pub(crate) use quorum::{
     DISCOVERY_COMMANDS, awaits_members, chained_members, change_shard, check_publisher,
@@ -71,6 +72,7 @@ use primary::missing_modules::warn_of_missing_modules;
 use primary::restart::{begin_role, continue_restart_check, next_restart_check};
 use primary::resync::Snapshots;
 use primary::send::{Sender, check_replicas};
+use primary::skipped_writes::{continue_inquiries, next_inquiry_step};
 use primary::stall::{continue_after_stall, next_stall_wakeup};
 use replica::connection::{Follower, next_contact};
 use replica::receive_snapshot::fail_loading_from_primary;
@@ -184,6 +186,7 @@ impl Replicator {
         }
         continue_after_stall(server, &mut self.sender);
         continue_restart_check(server);
+        continue_inquiries(server);
         if server.replication.pending_failover().is_some() || server.shutdown.pending().is_some() {
             note_final_offset(&server.clients, &mut server.replication);
             continue_failover(server);
@@ -248,6 +251,7 @@ impl Replicator {
         let due = next_failover_step(server)
             .min(next_stall_wakeup(&server.replication))
             .min(next_restart_check(server))
+            .min(next_inquiry_step(&server.replication))
             .min(quorum::next_dismissal(server))
             .min(quorum::due(server))
             .min(next_election_step(server));

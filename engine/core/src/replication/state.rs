@@ -12,6 +12,7 @@ use super::primary::disk_backlog::AofHold;
 use super::primary::failover::FailoverPhase;
 use super::primary::overruns::Overruns;
 use super::primary::replicas::{Replica, Replicas, Stage};
+use super::primary::skipped_writes::SkippedWrites;
 use super::quorum::{Discovery, Election, Quorum};
 use super::replica::origin::Origin;
 use super::replica::own_changes::OwnChanges;
@@ -100,6 +101,7 @@ pub(crate) struct Replication {
     pub(super) is_streaming: bool,
     /// The connected replicas.
     pub(super) replicas: Replicas,
+    pub(super) skipped_writes: SkippedWrites,
     /// The selected database at the end of the stream.
     pub(super) db: DbIndex,
     /// An offset after which the stream has changed no data: only heartbeats and published messages follow. `None` if the
@@ -170,6 +172,7 @@ impl Replication {
             backlog: Backlog::new(0),
             is_streaming: false,
             replicas: Replicas::default(),
+            skipped_writes: SkippedWrites::default(),
             db: DbIndex(0),
             last_change: None,
             followed_id: None,
@@ -396,6 +399,7 @@ impl Replication {
     pub(crate) fn send_changes(&mut self, changes: ChangeBatch<'_>) {
         if self.streams() {
             self.backlog.append(changes.bytes);
+            self.skipped_writes.scan(changes.bytes, &mut self.replicas);
             self.last_change = Some(self.backlog.end());
             self.db = changes.db;
             debug_assert_eq!(
@@ -690,6 +694,7 @@ impl Replication {
     pub(super) fn end_stream(&mut self, id: ReplicationId) {
         self.history = History::new(id);
         self.backlog = Backlog::new(self.backlog.end());
+        self.skipped_writes = SkippedWrites::default();
         self.last_change = None;
         self.take_repair();
         self.is_streaming = false;

@@ -5,6 +5,7 @@
 //! server accepts no writes.
 
 use super::replicas::{Replica, Stage};
+use super::skipped_writes::Verdict;
 use crate::NEVER;
 use crate::client::{Clients, WritePause, pause_writes, resume_writes};
 use crate::ctx::ServerCtx;
@@ -12,7 +13,7 @@ use crate::replication::Replication;
 use crate::replication::quorum::{check_role_change, handover_timeout};
 use crate::replication::roles::{self, Target, replica_address};
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
+use dovetail_base::{ConnId, Micros};
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Options, Outcome, refuse};
 use dovetail_config::Text;
@@ -26,8 +27,50 @@ pub(crate) struct PendingFailover {
     target: Option<(String, u16)>,
     /// When the wait ends.
     deadline: Micros,
-    /// Whether the target is promoted at the deadline even if it lacks changes, which are then lost.
+    /// Whether the target is promoted even if it lacks changes, which are then lost: at once if it has skipped them, and
+    /// otherwise at the deadline.
     is_forced: bool,
+}
+
+impl PendingFailover {
+    /// The replicas among which this failover chooses.
+    fn candidates<'a>(
+        &self,
+        replication: &'a Replication,
+        clients: &Clients,
+    ) -> impl Iterator<Item = &'a Replica> {
+        replication.replicas.servers().filter(move |row| {
+            self.target.is_none() || self.target == target_address(replication, clients, row)
+        })
+    }
+
+    /// Why no candidate may take over, if all of them have skipped a write.
+    fn lost_write(&self, replication: &Replication, clients: &Clients) -> Option<String> {
+        let skipped = |row: &'_ Replica| match row.verdict {
+            Verdict::Skipped(command) if !self.is_forced => Some(command),
+            _ => None,
+        };
+        let mut rows = self.candidates(replication, clients);
+        let first = rows.next()?;
+        let command = skipped(first).filter(|_| rows.all(|row| skipped(row).is_some()))?;
+
+        let (host, port) = target_address(replication, clients, first)?;
+        Some(format!(
+            "target {host}:{port} lacks data, because it does not know the command {}. Upgrade it, and give it a full \
+             resync. To lose those data, send: FAILOVER TO {host} {port} FORCE TIMEOUT 5000",
+            command.to_ascii_uppercase()
+        ))
+    }
+}
+
+/// Whether a FAILOVER waits to learn if the replica `conn` has skipped a write.
+pub(super) fn needs_verdict(replication: &Replication, clients: &Clients, conn: ConnId) -> bool {
+    replication.pending_failover().is_some_and(|pending| {
+        !pending.is_forced
+            && pending
+                .candidates(replication, clients)
+                .any(|row| row.conn == conn)
+    })
 }
 
 impl Replication {
@@ -148,7 +191,34 @@ fn begin_failover(ctx: &mut ServerCtx<'_>, mut request: FailoverRequest) -> Outc
         request.target = row.and_then(|row| target_address(replication, clients, row));
     }
 
-    let to = match &request.target {
+    // With an election, a target that has failed must not stop the shard.
+    let default_timeout = ctx
+        .config
+        .has_members()
+        .then(|| handover_timeout(ctx.config));
+    let timeout = request.timeout.or(default_timeout).unwrap_or(Micros::NEVER);
+    let pending = PendingFailover {
+        target: request.target,
+        deadline: ctx.now.monotonic.plus(timeout),
+        is_forced: request.is_forced,
+    };
+    if let Some(why) = pending.lost_write(replication, clients) {
+        return Err(CmdError::text(format!("ERR FAILOVER {why}")));
+    }
+
+    // A replica that has wanted a password can be asked now.
+    let candidates: Vec<_> = pending
+        .candidates(replication, clients)
+        .map(|row| row.conn)
+        .collect();
+    let replication = &mut *ctx.server.replication;
+    for conn in candidates {
+        replication
+            .skipped_writes
+            .ask_again(conn, &mut replication.replicas);
+    }
+
+    let to = match &pending.target {
         Some((host, port)) => format!("{host}:{port}"),
         None => "any replica".to_owned(),
     };
@@ -156,18 +226,8 @@ fn begin_failover(ctx: &mut ServerCtx<'_>, mut request: FailoverRequest) -> Outc
     ctx.host.log(log_event::FAILOVER_REQUESTED, &line);
 
     pause_writes(ctx, WritePause::Failover);
-    // With an election, a target that has failed must not stop the shard.
-    let default_timeout = ctx
-        .config
-        .has_members()
-        .then(|| handover_timeout(ctx.config));
-    let timeout = request.timeout.or(default_timeout).unwrap_or(Micros::NEVER);
     if let Some(leading) = ctx.server.replication.role.leading_mut() {
-        leading.failover = Some(PendingFailover {
-            target: request.target,
-            deadline: ctx.now.monotonic.plus(timeout),
-            is_forced: request.is_forced,
-        });
+        leading.failover = Some(pending);
     }
 
     ctx.reply.ok();
@@ -272,6 +332,13 @@ pub(in crate::replication) fn continue_failover(server: &mut ServerState) {
         return;
     };
 
+    if let Some(why) = pending_failover.lost_write(&server.replication, &server.clients) {
+        let line = format!("FAILOVER aborted: {why}");
+        server.host.log(log_event::FAILOVER_ABORTED, &line);
+        abort_failover(&mut server.ctx());
+        return;
+    }
+
     let is_late = pending_failover.deadline <= server.now.monotonic;
     let synced_target = synced_failover_target(&server.replication, &server.clients);
     let (state, (address, port)) = match (synced_target, pending_failover.target) {
@@ -305,8 +372,13 @@ fn has_delayed_writes(server: &ServerState) -> bool {
 fn synced_failover_target(replication: &Replication, clients: &Clients) -> Option<(String, u16)> {
     let pending_failover = replication.pending_failover()?;
     let offset = replication.final_offset?;
-    let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
-    let rows = replication.replicas.servers().filter(has_all);
+    let has_all = |row: &&Replica| {
+        let is_trusted = row.verdict == Verdict::Counts || pending_failover.is_forced;
+        row.is_follower() && row.acked_offset >= offset && is_trusted
+    };
+    let rows = pending_failover
+        .candidates(replication, clients)
+        .filter(has_all);
     let declines = |row: &Replica| {
         let is_named = pending_failover.target.is_some();
         !is_named
@@ -314,14 +386,8 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
                 .ballot
                 .is_some_and(|ballot| replication.declines_election(ballot.id()))
     };
-    let rows = rows.filter(|row| may_take_over(replication, row) && !declines(row));
-    let mut rows = rows.filter_map(|row| target_address(replication, clients, row));
-    rows.find(|row| {
-        pending_failover
-            .target
-            .as_ref()
-            .is_none_or(|target| target == row)
-    })
+    rows.filter(|row| may_take_over(replication, row) && !declines(row))
+        .find_map(|row| target_address(replication, clients, row))
 }
 
 /// Completes a failover once the target replies as a primary. From now on, this server refuses writes with READONLY.

@@ -2,7 +2,7 @@
 //!
 //! Shape: `resync` answers PSYNC, `transfer` sends snapshots, and `send` sends the stream to the `replicas`.
 //! `failover`, `restart` and `stall` hold back writes while another server may be the better primary, and
-//! `catch_up` copies the data of that server.
+//! `catch_up` copies the data of that server. `skipped_writes` finds the replicas that ignore commands which they do not know.
 //!
 //! Invariants:
 //! - Changes that outgrow the output limit during a full resync come from the AOF, whose rewrites wait meanwhile
@@ -23,6 +23,7 @@ pub(super) mod replicas;
 pub(super) mod restart;
 pub(super) mod resync;
 pub(super) mod send;
+pub(super) mod skipped_writes;
 pub(super) mod stall;
 pub(super) mod transfer;
 pub(crate) mod wait;

@@ -1,5 +1,6 @@
 //! The replicas of this server and the progress of their synchronization.
 
+use super::skipped_writes::Verdict;
 use crate::replication::quorum::repair::Grouping;
 use crate::replication::quorum::{Ballot, Progress};
 use crate::replication::seeding::{SEED_CAPA, SEED_PART_CAPA};
@@ -202,6 +203,8 @@ pub(crate) struct Replica {
     pub(in crate::replication) unsent_bytes: u64,
     /// The replica has acknowledged everything before this offset.
     pub(in crate::replication) acked_offset: u64,
+    /// Whether it has also executed all that.
+    pub(in crate::replication) verdict: Verdict,
     /// The replica has everything before this offset on disk. `None` if it has no append-only file.
     pub(in crate::replication) durable_offset: Option<u64>,
     /// The vote of the replica. `None` if it does not take part in a linearizable shard.
@@ -241,6 +244,7 @@ impl Replica {
             caught_up_offset: 0,
             unsent_bytes: 0,
             acked_offset: 0,
+            verdict: Verdict::Counts,
             durable_offset: None,
             ballot: None,
             keys_to_restate: VecDeque::new(),
@@ -283,6 +287,11 @@ impl Replica {
     #[must_use]
     pub(crate) fn is_follower(&self) -> bool {
         self.stage == Stage::Online && !self.wants_snapshot_only
+    }
+
+    /// Whether the replica is online, and has the writes that it has acknowledged.
+    fn is_reliable(&self) -> bool {
+        self.stage == Stage::Online && self.verdict == Verdict::Counts
     }
 
     /// The offset from which on the backlog must be kept for this replica. `None` if it needs no changes yet, or
@@ -454,14 +463,14 @@ impl Replicas {
     /// Number of replicas that have acknowledged `offset`.
     #[must_use]
     pub(crate) fn count_acked(&self, offset: u64) -> usize {
-        let has = |row: &&Replica| row.stage == Stage::Online && row.acked_offset >= offset;
+        let has = |row: &&Replica| row.is_reliable() && row.acked_offset >= offset;
         self.counted().filter(has).count()
     }
 
     /// Number of replicas that have everything before `offset` on disk.
     #[must_use]
     pub(crate) fn count_durable(&self, offset: u64) -> usize {
-        let has = |row: &&Replica| row.stage == Stage::Online && row.durable_offset >= Some(offset);
+        let has = |row: &&Replica| row.is_reliable() && row.durable_offset >= Some(offset);
         self.counted().filter(has).count()
     }
 

@@ -11,6 +11,7 @@ use super::formats::{FormatNotices, choose_target};
 use super::overruns::overrun_name;
 use super::replicas::{FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::send::drop_replica;
+use super::skipped_writes::{Resync, watch_replica};
 use super::transfer::{Transfers, begin_sending_file};
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
@@ -336,6 +337,7 @@ fn announce_snapshot(server: &mut ServerState, row: &Replica) {
         });
         replica.stage = Stage::WaitingForFile(child);
     }
+    watch_replica(server, row.conn, Resync::Full);
 }
 
 /// Gives the next snapshot to the voters among the `waiting` replicas, if there are any. Sent from memory, a snapshot runs at the pace of
@@ -515,6 +517,7 @@ pub(in crate::replication) fn accept_partial_resync(
         row.acked_offset = offset;
         row.last_heard = server.now.monotonic;
     }
+    watch_replica(server, id, Resync::Partial);
 
     let replica = replica_name(server, id);
     let line = format!(
