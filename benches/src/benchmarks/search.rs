@@ -12,10 +12,10 @@ use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
+use super::common::{CORES, KEYS, SECONDS, growth_of_each};
 use crate::load::{Client, Worker};
 use crate::measure::{Latencies, Percentiles};
-use crate::parameters::{Parameter, Role, parameters, rounded_down};
+use crate::parameters::{Parameter, Role, choice, parameters, rounded_down};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
 use crate::server::Server;
@@ -28,7 +28,10 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         PHASE,
         KEYS.with_default("100k").within(10_000.0, 1e8),
         SECONDS
-            .unless(PHASE, &["create", "scan", "add", "replace"])
+            .unless(
+                PHASE,
+                &[Phase::Create, Phase::Scan, Phase::Add, Phase::Replace]
+            )
             .with_default("0.5")
             .with_role(Role::Setting),
         CORES,
@@ -42,16 +45,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const PHASE: Parameter<&str> = Parameter::new(
+const PHASE: Parameter<Phase> = Parameter::new(
     "phase",
     "all",
     "index build, full scan, a query, or a write",
-)
-.one_of(|| {
-    let queries = QUERIES.iter().map(|query| query.0);
-    let reads = ["create", "scan"].into_iter().chain(queries);
-    reads.chain(["add", "replace"]).collect()
-});
+);
 
 const PING_MAX: Metric = Metric::lower_is_better("max latency of a concurrent PING", Unit::Micros);
 const PING_P99: Metric = Metric::detail("PING p99", Unit::Micros);
@@ -77,21 +75,23 @@ const WRITES: u32 = 10_000;
 const PING_PAUSE: Duration = Duration::from_micros(200);
 const INFO_PAUSE: Duration = Duration::from_millis(50);
 
-/// A kind of query: its name, and its arguments for a number below [`TAGS`], separated by commas.
-type Query = (&'static str, fn(u32) -> String);
-
-#[rustfmt::skip]
-const QUERIES: &[Query] = &[
-    ("tag", |n| format!("FT.SEARCH,index,@tag:{{t{n}}}")),
-    ("tag-range", |n| format!("FT.SEARCH,index,@tag:{{t{n}}} @number:[{n} ({}]", n + NUMBERS / 2)),
-    ("range", |n| format!("FT.SEARCH,index,@number:[{n} ({}]", n + NUMBERS / 10)),
-    ("range-sorted", |n| format!("FT.SEARCH,index,@number:[{n} ({}],SORTBY,number", n + NUMBERS / 10)),
-    ("term",  |_| format!("FT.SEARCH,index,{}", term(11))),
-    ("two-terms",  |_| format!("FT.SEARCH,index,{} {}", term(11), term(22))),
-    ("prefix", |_| format!("FT.SEARCH,index,{}*", &term(11)[..2])),
-    ("fuzzy", |_| format!("FT.SEARCH,index,%{}%", term(17))),
-    ("groupby", |_| GROUP.to_owned()),
-];
+choice! {
+    enum Phase {
+        Create = "create",
+        Scan = "scan",
+        Tag = "tag",
+        TagAndRange = "tag-range",
+        Range = "range",
+        SortedRange = "range-sorted",
+        Term = "term",
+        TwoTerms = "two-terms",
+        Prefix = "prefix",
+        Fuzzy = "fuzzy",
+        GroupBy = "groupby",
+        Add = "add",
+        Replace = "replace",
+    }
+}
 
 /// The cost of building the index. Memory and CPU time are for one document.
 struct Built {
@@ -205,44 +205,75 @@ fn put_latency(row: &mut Row, samples: Percentiles) {
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
     let process = server.process;
     let mut client = server.client()?;
+    let ask = |row, query: fn(u32) -> String| measure_query(trial, server, query, row);
     match trial.get(PHASE) {
-        "create" => {
+        Phase::Create => {
             put_latency(row, built.samples);
             row.put(INDEX_MEMORY, built.bytes);
             row.put(HASH, built.hash_bytes);
             row.put(CPU_PER_DOCUMENT, built.cpu_us);
         }
-        "scan" => {
+        Phase::Scan => {
             let mut scans = SCANS.repeat(3).into_iter();
             let scan = || scans.try_for_each(|query| client.call(&args_of(query)).map(drop));
             put_latency(row, ping_latency_during(server, scan)?);
         }
-        phase @ ("add" | "replace") => {
+        phase @ (Phase::Add | Phase::Replace) => {
             let keys = trial.get(KEYS);
-            let first = if phase == "add" { keys } else { 0 };
+            let first = if phase == Phase::Add { keys } else { 0 };
             let writes = || write(&mut client, first, WRITES, !trial.seed);
             let cpu_us = 1e6 * process.usage_during(writes)?.1.cpu;
             row.put(WRITE_CPU, cpu_us / f64::from(WRITES));
         }
-        _ => {
-            let query = chosen(trial, PHASE, QUERIES)?;
-            if let [Value::Integer(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
-                row.put(HITS, *hits as f64);
-            }
-
-            let end = Instant::now() + trial.get(SECONDS);
-            let mut sent = 0;
-            let ((), usage) = process.usage_during(|| {
-                while sent == 0 || Instant::now() < end {
-                    let ask =
-                        |n, out: &mut _| write_request(&args_of(&query((sent + n) % TAGS)), out);
-                    client.send_each(PIPELINE, ask)?;
-                    sent += PIPELINE;
-                }
-                Ok(())
-            })?;
-            row.put(QUERY_CPU, 1e6 * usage.cpu / f64::from(sent));
-        }
+        Phase::Tag => ask(row, |n| format!("FT.SEARCH,index,@tag:{{t{n}}}"))?,
+        Phase::TagAndRange => ask(row, |n| {
+            format!(
+                "FT.SEARCH,index,@tag:{{t{n}}} @number:[{n} ({}]",
+                n + NUMBERS / 2
+            )
+        })?,
+        Phase::Range => ask(row, range)?,
+        Phase::SortedRange => ask(row, |n| range(n) + ",SORTBY,number")?,
+        Phase::Term => ask(row, |_| format!("FT.SEARCH,index,{}", term(11)))?,
+        Phase::TwoTerms => ask(row, |_| {
+            format!("FT.SEARCH,index,{} {}", term(11), term(22))
+        })?,
+        Phase::Prefix => ask(row, |_| format!("FT.SEARCH,index,{}*", &term(11)[..2]))?,
+        Phase::Fuzzy => ask(row, |_| format!("FT.SEARCH,index,%{}%", term(17)))?,
+        Phase::GroupBy => ask(row, |_| GROUP.to_owned())?,
     }
+    Ok(())
+}
+
+fn range(first: u32) -> String {
+    format!(
+        "FT.SEARCH,index,@number:[{first} ({}]",
+        first + NUMBERS / 10
+    )
+}
+
+/// Repeats a kind of query. `query` gives its arguments, separated by commas, for a number below [`TAGS`].
+fn measure_query(
+    trial: Trial<'_>,
+    server: &Server,
+    query: fn(u32) -> String,
+    row: &mut Row,
+) -> Result<()> {
+    let mut client = server.client()?;
+    if let [Value::Integer(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
+        row.put(HITS, *hits as f64);
+    }
+
+    let end = Instant::now() + trial.get(SECONDS);
+    let mut sent = 0;
+    let ((), usage) = server.process.usage_during(|| {
+        while sent == 0 || Instant::now() < end {
+            let ask = |n, out: &mut _| write_request(&args_of(&query((sent + n) % TAGS)), out);
+            client.send_each(PIPELINE, ask)?;
+            sent += PIPELINE;
+        }
+        Ok(())
+    })?;
+    row.put(QUERY_CPU, 1e6 * usage.cpu / f64::from(sent));
     Ok(())
 }

@@ -16,9 +16,11 @@ use super::common::{BYTES, CORES, KEYS, chosen};
 use crate::load::documents::{array, nested, numbered};
 use crate::load::{Client, Fields, ReplyCounts, Request, SET};
 use crate::measure::{Latencies, ThreadClock, ThreadTimes};
+use crate::parameters::Choice as _;
 use crate::parameters::{Parameter, Scenario, parameters};
 use crate::record::{Metric, MetricKind, Row, Unit};
 use crate::round::{Benchmark, Trial};
+use crate::server::Cores;
 use crate::server::{Server, await_idle, saves_in, succeeds};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
@@ -31,7 +33,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         KEYS,
         BYTES,
         BATCH,
-        CORES.with_default("shared").one_of(|| vec!["shared"]),
+        CORES
+            .with_default("shared")
+            .one_of(|| vec![Cores::Shared.name()]),
     ],
     rounds: 5,
     measure: |round| round.measure_on_new_servers(measure),

@@ -12,8 +12,8 @@ use rustls::crypto::ring::kx_group;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
-use super::common::{CORES, chosen, growth_of_each};
-use crate::parameters::{Parameter, parameters};
+use super::common::{CORES, growth_of_each};
+use crate::parameters::{Parameter, choice, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Server, tls};
@@ -25,8 +25,8 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         ticket.",
     params: parameters![
         TEST,
-        HANDSHAKES.unless(TEST, &["idle"]),
-        IDLE.only_with(TEST, &["idle"]),
+        HANDSHAKES.unless(TEST, &[Test::Idle]),
+        IDLE.only_with(TEST, &[Test::Idle]),
         CORES,
     ],
     rounds: 5,
@@ -35,8 +35,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const TEST: Parameter<&str> =
-    Parameter::new("test", "all", "tests to run").one_of(|| TESTS.map(|(name, _)| name).into());
+const TEST: Parameter<Test> = Parameter::new("test", "all", "tests to run");
 const HANDSHAKES: Parameter<u32> = Parameter::new("handshakes", "2k", "handshakes of a test");
 const IDLE: Parameter<u32> =
     Parameter::new("idle", "500", "idle connections whose memory is measured").within(1.0, 1e4);
@@ -62,24 +61,28 @@ enum KeyExchange {
     P384,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Test {
-    /// Measures the resident memory that idle connections take.
-    Idle,
-    /// Opens connections with this kind of handshake, and sends one PING on each.
-    Handshakes(Handshake, KeyExchange),
+choice! {
+    /// The resident memory of idle connections, or the cost of a kind of handshake with one PING.
+    enum Test {
+        Idle = "idle",
+        FullX25519 = "full-X25519",
+        ResumedX25519 = "resumed-X25519",
+        FullP384 = "full-P384",
+        ResumedP384 = "resumed-P384",
+    }
 }
 
-/// The tests in their order. The memory test comes first, before the servers can reuse memory that earlier
-/// connections have freed.
-#[rustfmt::skip]
-const TESTS: [(&str, Test); 5] = [
-    ("idle", Test::Idle),
-    ("full-X25519", Test::Handshakes(Handshake::Full, KeyExchange::X25519)),
-    ("resumed-X25519", Test::Handshakes(Handshake::Resumed, KeyExchange::X25519)),
-    ("full-P384", Test::Handshakes(Handshake::Full, KeyExchange::P384)),
-    ("resumed-P384", Test::Handshakes(Handshake::Resumed, KeyExchange::P384)),
-];
+impl Test {
+    const fn handshake(self) -> Option<(Handshake, KeyExchange)> {
+        match self {
+            Self::Idle => None,
+            Self::FullX25519 => Some((Handshake::Full, KeyExchange::X25519)),
+            Self::ResumedX25519 => Some((Handshake::Resumed, KeyExchange::X25519)),
+            Self::FullP384 => Some((Handshake::Full, KeyExchange::P384)),
+            Self::ResumedP384 => Some((Handshake::Resumed, KeyExchange::P384)),
+        }
+    }
+}
 
 fn round(round: &mut Round) -> Result<()> {
     let certificates = Certificates::new()?;
@@ -105,8 +108,8 @@ fn measure(
 ) -> Result<()> {
     let scenario = trial.scenario;
     let process = server.process;
-    match *chosen(trial, TEST, &TESTS)? {
-        Test::Idle => {
+    match trial.get(TEST).handshake() {
+        None => {
             let before = process.resident_bytes()?;
             let count = scenario.get(IDLE);
             let client = client_config(certificates, Handshake::Full, KeyExchange::X25519)?;
@@ -116,7 +119,7 @@ fn measure(
             row.put(RSS_PER_CONNECTION, each);
             drop(connections);
         }
-        Test::Handshakes(handshake, key_exchange) => {
+        Some((handshake, key_exchange)) => {
             let client = client_config(certificates, handshake, key_exchange)?;
             let count = scenario.get(HANDSHAKES);
             // The first handshake is not measured. It gives the client a session to resume.

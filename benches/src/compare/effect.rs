@@ -406,8 +406,8 @@ mod tests {
             for (param, only) in declared.chain(directives) {
                 let (other, values, is_used_with_it) = match only {
                     Only::Always => continue,
-                    Only::With(other, values) => (other, owned(values), true),
-                    Only::Unless(other, values) => (other, owned(values), false),
+                    Only::With(other, values) => (other, owned(&values.names()), true),
+                    Only::Unless(other, values) => (other, owned(&values.names()), false),
                     Only::Beside(other) => (other, Vec::new(), true),
                     Only::Without(other) => (other, Vec::new(), false),
                     Only::Never => (param, Vec::new(), false),

@@ -14,6 +14,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use crate::experiment::parameters::CORES;
 use crate::sweep::Sweep;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::file::is_device_or_pipe;
@@ -30,7 +31,7 @@ use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::{Outline, Round};
 use crate::server::variants::{self, SERVER};
-use crate::server::{Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
+use crate::server::{Cores, Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
 use crate::version;
 
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
@@ -342,7 +343,6 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
 impl Job {
     /// Chooses the systems and the cores for an invocation.
     fn new(args: &CompareArgs, invocation: Invocation, servers: &[System]) -> Result<Self> {
-        let setting = |param| values_of(&invocation.params, param).concat();
         let mut systems = Vec::new();
         if invocation.benchmark.has_servers() {
             systems = servers.to_vec();
@@ -354,12 +354,13 @@ impl Job {
             systems = Sweep::new(invocation.benchmark, &invocation.params).of_servers(&systems)?;
         }
 
+        let cores = CORES.all_in(&invocation.params).pop();
         let given = Pinning {
             server: args.cpu_server,
             client: args.cpu_client,
         };
         Ok(Self {
-            pinning: given.completed(&setting("cores"))?,
+            pinning: given.completed(cores.unwrap_or(Cores::Free))?,
             invocation,
             systems,
             failed: Vec::new(),

@@ -12,7 +12,7 @@ use crate::load::{
 use crate::parameters::{Millis, Parameter, Parameters, Role, Scenario, parameters, values_of};
 use crate::record::distinct;
 use crate::round::Trial;
-use crate::server::{ACK, BROKER, DELAY, NULL, RDB, REPLICAS, ack};
+use crate::server::{ACK, BROKER, Cores, DELAY, NULL, RDB, REPLICAS, ack};
 
 /// All parameters of the load and of the deployment. A benchmark declares again those for which it shows a default.
 pub(crate) const SHARED: &[Parameter] = parameters![
@@ -57,9 +57,8 @@ pub(crate) const RATE: Parameter<Option<u32>> = Parameter::new(
     "offered load in requests per second, in an open loop",
 )
 .within(1.0, 1e8);
-pub(crate) const ARRIVALS: Parameter<&str> =
-    Parameter::new("arrivals", "poisson", "the arrival process")
-        .one_of(|| vec!["poisson", "uniform"]);
+pub(crate) const ARRIVALS: Parameter<Arrivals> =
+    Parameter::new("arrivals", "poisson", "the arrival process");
 pub(crate) const SPEED: Parameter<Option<f64>> = Parameter::new(
     "speed",
     "",
@@ -117,12 +116,11 @@ pub(crate) const SYSCALLS: Parameter<bool> = Parameter::switch(
     "syscalls",
     "count system calls, in a separate run of the first round",
 );
-pub(crate) const CORES: Parameter<&str> = Parameter::new(
+pub(crate) const CORES: Parameter<Cores> = Parameter::new(
     "cores",
     "separate",
     "CPU pinning of server and load generator",
 )
-.one_of(|| vec!["separate", "shared", "free"])
 .with_role(Role::Setting);
 
 /// The load that the scenario describes.
@@ -176,10 +174,7 @@ fn pace(trial: Trial<'_>, workload: &Workload) -> Pace {
     };
     Pace::Rate(Schedule {
         rate: rate.into(),
-        arrivals: match trial.get(ARRIVALS) {
-            "uniform" => Arrivals::Uniform,
-            _ => Arrivals::Poisson,
-        },
+        arrivals: trial.get(ARRIVALS),
         length: match limit(trial) {
             Limit::Time(length) => length,
             Limit::Requests(requests) => Duration::from_secs(requests) / rate,

@@ -6,13 +6,16 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_distr::Exp1;
 
-/// The arrival process of an open loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Arrivals {
-    /// The gaps are exponentially distributed, as with many independent users.
-    Poisson,
-    /// All gaps are equal.
-    Uniform,
+use crate::parameters::choice;
+
+choice! {
+    /// The arrival process of an open loop.
+    pub(crate) enum Arrivals {
+        /// The gaps are exponentially distributed, as with many independent users.
+        Poisson = "poisson",
+        /// All gaps are equal.
+        Uniform = "uniform",
+    }
 }
 
 /// The load that an open loop offers.

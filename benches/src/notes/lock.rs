@@ -5,8 +5,9 @@ use anyhow::Result;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Listing, Peers, Results, Verdict};
 use crate::benchmarks::replication::lock::{
-    FIRST_PAUSES, GET_DEL, PAUSE, SCRIPT, SECOND_WORKS, TTL, TWO_HOLDERS, WRONG, WRONG_DELETE,
+    FIRST_PAUSES, PAUSE, Release, SECOND_WORKS, TTL, TWO_HOLDERS, WRONG, WRONG_DELETE,
 };
+use crate::parameters::Choice as _;
 use crate::record::row::Span;
 use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
 use crate::server::Kind;
@@ -107,7 +108,10 @@ fn timeline(results: &Results<'_>) -> Lanes {
             lanes: lanes_of(row.episodes.first()?, row.scenario.get(TTL).into())?,
         })
     };
-    let releases = [(GET_DEL, "GET, then DEL"), (SCRIPT, "Script")];
+    let releases = [
+        (Release::GetThenDelete.name(), "GET, then DEL"),
+        (Release::Script.name(), "Script"),
+    ];
     Lanes {
         axis: "milliseconds since client A took the lock",
         time_scale: TimeScale::Shared,
@@ -184,10 +188,10 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (_, longest) = results.extremes(PAUSE)?;
     let sample =
         |release, pause: &str, metric| results.sample(&format!("{release} pause={pause}"), metric);
-    let two_steps = sample(GET_DEL, longest, WRONG)?;
+    let two_steps = sample(Release::GetThenDelete.name(), longest, WRONG)?;
     let mut script = 0.0_f64;
     for row in results.0 {
-        script = script.max(sample(SCRIPT, row.scenario.text(PAUSE), WRONG)?.max());
+        script = script.max(sample(Release::Script.name(), row.scenario.text(PAUSE), WRONG)?.max());
     }
 
     let checks = [
@@ -214,8 +218,8 @@ fn peer_result(results: &Results<'_>) -> Result<String> {
     let wrong = |release| results.sample(&format!("{release} pause={longest}"), WRONG);
     Ok(format!(
         "has {} % with `GET` and `DEL`, and {} % with the script",
-        wrong(GET_DEL)?,
-        rounded(wrong(SCRIPT)?.max())
+        wrong(Release::GetThenDelete.name())?,
+        rounded(wrong(Release::Script.name())?.max())
     ))
 }
 
@@ -230,9 +234,9 @@ mod tests {
             steady_metrics(scenario, release, &[(WRONG, wrong), (TWO_HOLDERS, 10.0)])
         };
         let rows = [
-            row("pause=0", SCRIPT, script),
-            row("pause=4", SCRIPT, 0.0),
-            row("pause=4", GET_DEL, two_steps),
+            row("pause=0", Release::Script.name(), script),
+            row("pause=4", Release::Script.name(), 0.0),
+            row("pause=4", Release::GetThenDelete.name(), two_steps),
         ];
         verdict(&Results(&rows)).unwrap().support
     }

@@ -5,7 +5,8 @@ use std::marker::PhantomData;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{
-    Parameters, RANGE, Value, Values, number, owned, range, seconds, values_of, whole, with_unit,
+    Names, Parameters, RANGE, Value, Values, number, owned, range, seconds, values_of, whole,
+    with_unit,
 };
 use crate::record::distinct;
 
@@ -64,9 +65,9 @@ pub(crate) enum Role {
 pub(crate) enum Only {
     Always,
     /// If the other has one of these values.
-    With(&'static str, &'static [&'static str]),
+    With(&'static str, &'static dyn Names),
     /// If the other is missing, or has a value besides these.
-    Unless(&'static str, &'static [&'static str]),
+    Unless(&'static str, &'static dyn Names),
     /// If the other is given.
     Beside(&'static str),
     /// If the other is not given.
@@ -81,13 +82,18 @@ impl Only {
         let values = |other| values_of(params, other).iter().map(String::as_str);
         let is_given = |other| values(other).next().is_some();
         match self {
-            Self::With(other, list) if !values(other).any(|value| list.contains(&value)) => {
-                Some(format!("{other}={}", list.join(" or ")))
+            Self::With(other, list)
+                if !values(other).any(|value| list.names().contains(&value)) =>
+            {
+                Some(format!("{other}={}", list.names().join(" or ")))
             }
             Self::Unless(other, list)
-                if is_given(other) && values(other).all(|value| list.contains(&value)) =>
+                if is_given(other) && values(other).all(|value| list.names().contains(&value)) =>
             {
-                Some(format!("a value of {other} besides {}", list.join(", ")))
+                Some(format!(
+                    "a value of {other} besides {}",
+                    list.names().join(", ")
+                ))
             }
             Self::Beside(other) if !is_given(other) => Some(format!("the parameter {other}")),
             Self::Without(other) if is_given(other) => {
@@ -109,6 +115,15 @@ impl<T: Value> Parameter<T> {
             "a default is missing"
         );
         Self::declared(name, default, help)
+    }
+
+    /// A parameter whose values the benchmark uses together. See [`Role::List`].
+    pub(crate) const fn list(
+        name: &'static str,
+        default: &'static str,
+        help: &'static str,
+    ) -> Self {
+        Self::declared(name, default, help).with_role(Role::List)
     }
 
     const fn declared(name: &'static str, default: &'static str, help: &'static str) -> Self {
@@ -171,17 +186,6 @@ impl Parameter<Option<&str>> {
     }
 }
 
-impl Parameter<&str> {
-    /// A parameter whose values the benchmark uses together. See [`Role::List`].
-    pub(crate) const fn list(
-        name: &'static str,
-        default: &'static str,
-        help: &'static str,
-    ) -> Self {
-        Self::declared(name, default, help).with_role(Role::List)
-    }
-}
-
 impl<T> Parameter<T> {
     /// The declaration without its type, for [`parameters`].
     pub(crate) const fn untyped(self) -> Parameter {
@@ -203,7 +207,7 @@ impl<T> Parameter<T> {
     pub(crate) const fn only_with<U>(
         mut self,
         other: Parameter<U>,
-        values: &'static [&'static str],
+        values: &'static dyn Names,
     ) -> Self {
         self.only = Only::With(other.name, values);
         self
@@ -213,7 +217,7 @@ impl<T> Parameter<T> {
     pub(crate) const fn unless<U>(
         mut self,
         other: Parameter<U>,
-        values: &'static [&'static str],
+        values: &'static dyn Names,
     ) -> Self {
         self.only = Only::Unless(other.name, values);
         self
@@ -246,7 +250,7 @@ impl<T> Parameter<T> {
         self
     }
 
-    /// Allows only the values that `names` returns.
+    /// Allows only the values that `names` returns: those of backends, or of the rows of a table. Others are a [`super::Choice`].
     pub(crate) const fn one_of(mut self, names: fn() -> Vec<&'static str>) -> Self {
         self.values = Values::OneOf(names);
         self

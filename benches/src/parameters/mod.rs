@@ -1,11 +1,13 @@
 //! The parameters of the benchmarks. They are given with their values: `clients=1,16 keys=5M`.
 
+mod choice;
 mod declaration;
 mod scenario;
 mod value;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+pub(crate) use self::choice::{Choice, Names, choice};
 pub(crate) use self::declaration::{Only, Parameter, Role, parameters};
 pub(crate) use self::scenario::Scenario;
 pub(crate) use self::value::{Millis, Value, Values};
@@ -230,5 +232,20 @@ mod tests {
             error.unwrap_err().to_string(),
             "warm-up=100% leaves nothing to measure: choose less than 100%"
         );
+    }
+
+    #[test]
+    fn choice_is_read_as_its_variant_and_conditions_name_variants() {
+        choice! {
+            enum Size { Small = "small", VeryLarge = "XL", }
+        }
+        const SIZE: Parameter<Size> = Parameter::new("size", "all", "");
+        assert_eq!(SIZE.default_values(), ["small", "XL"]);
+        assert_eq!(SIZE.checked(&owned(&["xl"])).unwrap(), ["XL"]);
+        assert_eq!(scenario("size=XL").get(SIZE), Size::VeryLarge);
+
+        let only = Only::With(SIZE.name, &[Size::VeryLarge]);
+        let need = only.need(&parse_parameters(["size=small"]).unwrap());
+        assert_eq!(need.as_deref(), Some("size=XL"));
     }
 }

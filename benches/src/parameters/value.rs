@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{number, rounded_down};
+use super::{Choice, number, rounded_down};
 
 /// The type of a [`super::Parameter`].
 pub(crate) trait Value {
@@ -50,6 +50,15 @@ impl Value for &str {
 
     fn parse(text: &str) -> Option<&str> {
         Some(text)
+    }
+}
+
+impl<T: Choice> Value for T {
+    type Read<'a> = Self;
+    const VALUES: Values = Values::OneOf(T::names);
+
+    fn parse(text: &str) -> Option<Self> {
+        T::named(text)
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) use self::counters::Counters;
 pub(crate) use self::deployment::Deployment;
 pub(crate) use self::lease::{Lease, TAKEOVER, ensure_all_restored};
 pub(crate) use self::process::Server;
-pub(crate) use self::programs::{Pinning, Running, SYNC_TIMEOUT, silent, succeeds};
+pub(crate) use self::programs::{Cores, Pinning, Running, SYNC_TIMEOUT, silent, succeeds};
 pub(crate) use self::remote::{Remote, TlsFiles};
 pub(crate) use self::saves::{REWRITE, await_idle, save, save_command, saves_in};
 pub(crate) use self::setup::{BROKER, DELAY, Files, NULL, RDB, REPLICAS, Setup};

@@ -8,6 +8,7 @@ use dovetail_backends::sys::IS_PORTABLE;
 use dovetail_testkit::Launch;
 
 use crate::measure::Process;
+use crate::parameters::choice;
 
 /// How long replicas may take to get the dataset or to catch up.
 pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
@@ -50,13 +51,22 @@ pub(crate) struct Pinning {
     pub(crate) client: Option<usize>,
 }
 
+choice! {
+    /// Whether the servers and the load generator are pinned to cores.
+    pub(crate) enum Cores {
+        Separate = "separate",
+        Shared = "shared",
+        Free = "free",
+    }
+}
+
 impl Pinning {
     /// Chooses the cores that the user did not give, according to the parameter `cores`. `separate` puts the servers on
     /// core 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` pins
     /// nothing.
-    pub(crate) fn completed(self, cores: &str) -> Result<Self> {
+    pub(crate) fn completed(self, cores: Cores) -> Result<Self> {
         if IS_PORTABLE || !is_installed("taskset") {
-            let is_asked = self != Self::default() || cores == "shared";
+            let is_asked = self != Self::default() || cores == Cores::Shared;
             ensure!(!is_asked, "pinning needs Linux and the program taskset");
             return Ok(self);
         }
@@ -64,15 +74,15 @@ impl Pinning {
         let online = std::thread::available_parallelism().map_or(1, usize::from);
         let shared = self.server.or(self.client).or(Some(0));
         Ok(match cores {
-            "shared" => Self {
+            Cores::Shared => Self {
                 server: shared,
                 client: shared,
             },
-            "separate" if online >= 2 => Self {
+            Cores::Separate if online >= 2 => Self {
                 server: self.server.or(Some(0)),
                 client: self.client.or(Some(1)),
             },
-            _ => self,
+            Cores::Separate | Cores::Free => self,
         })
     }
 
@@ -127,8 +137,13 @@ mod tests {
     #[test]
     fn server_is_pinned_to_the_shared_core() {
         assert!(server_prefix(Some(3)).join(" ").ends_with("taskset -c 3"));
-        assert!(!Pinning::default().completed("free").unwrap().is_shared());
-        let shared = Pinning::default().completed("shared");
+        assert!(
+            !Pinning::default()
+                .completed(Cores::Free)
+                .unwrap()
+                .is_shared()
+        );
+        let shared = Pinning::default().completed(Cores::Shared);
         assert!(!is_installed("taskset") || shared.unwrap().is_shared());
     }
 

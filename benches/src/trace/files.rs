@@ -12,6 +12,7 @@ use super::rows::Text;
 use super::text::{self, Dialect};
 use super::{Trace, TraceSelection, TraceStats, binary, blocks, format, monitor};
 use crate::escape::for_terminal;
+use crate::parameters::{Value, Values};
 
 /// In a trace with more requests than this, some key must repeat.
 const FEW_REQUESTS: usize = 100;
@@ -46,16 +47,17 @@ const FORMATS: [(&str, Format); 10] = [
     ("monitor", Format::Monitor),
 ];
 
-impl Format {
-    pub(crate) fn names() -> Vec<&'static str> {
-        FORMATS.map(|(name, _)| name).into()
-    }
+impl Value for Format {
+    type Read<'a> = Self;
+    const VALUES: Values = Values::OneOf(|| FORMATS.map(|(name, _)| name).into());
 
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    fn parse(name: &str) -> Option<Self> {
         let found = FORMATS.iter().find(|(known, _)| *known == name);
         found.map(|&(_, format)| format)
     }
+}
 
+impl Format {
     /// Derives the name of a trace and its format from the name of its file.
     fn of_file_name(file: &str) -> Option<(String, Self)> {
         const ORACLE_GENERAL: &str = ".oraclegeneral";
@@ -117,7 +119,10 @@ fn is_name_of_twitter(file: &str) -> bool {
 }
 
 fn format_remedy() -> String {
-    format!("pass format= with one of {}", Format::names().join(", "))
+    format!(
+        "pass format= with one of {}",
+        FORMATS.map(|(name, _)| name).join(", ")
+    )
 }
 
 /// Reads the file at `path` as the trace `name`.
@@ -282,7 +287,7 @@ mod tests {
                 "twitter",
             ),
         ] {
-            let expected = (name.to_owned(), Format::named(format).unwrap());
+            let expected = (name.to_owned(), Format::parse(format).unwrap());
             assert_eq!(Format::of_file_name(file), Some(expected));
         }
         for file in ["README.md", "cluster", "clusters.zst", "trace.bin"] {

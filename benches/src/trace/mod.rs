@@ -536,7 +536,7 @@ not read
         let load = |file: &str, format: &str| {
             let selection = TraceSelection {
                 names: vec![file.replace('@', &folder.display().to_string())],
-                format: Format::named(format),
+                format: <Format as crate::parameters::Value>::parse(format),
                 ..TraceSelection::default()
             };
             match selection.load() {

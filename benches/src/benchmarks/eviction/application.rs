@@ -9,6 +9,7 @@ use anyhow::Result;
 use super::{BYTES, Family, PERMANENT, TTLS, WITH_TTL};
 use crate::benchmarks::miss_ratio::warm_up_of;
 use crate::load::recorded::Directives;
+use crate::parameters::choice;
 use crate::parameters::{Scenario, rounded_down};
 use crate::report::thousands;
 use crate::trace::Trace;
@@ -113,6 +114,13 @@ pub(super) struct WorkingSet {
     pub(super) permanent: Vec<Step>,
 }
 
+choice! {
+    pub(super) enum Ttls {
+        Different = "different",
+        Equal = "equal",
+    }
+}
+
 impl Application {
     /// Writes the permanent keys, and then looks up each key that the trace reads.
     pub(super) fn of_trace(trace: &Trace, scenario: &Scenario) -> Result<Self> {
@@ -135,7 +143,10 @@ impl Application {
         let warm_up = steps.len() + usize::try_from(warm_up_of(scenario, trace)?)?;
 
         let (percent, ttls) = (scenario.get(WITH_TTL), scenario.get(TTLS));
-        let days = if ttls == "equal" { 1 } else { TTL_DAYS };
+        let days = match ttls {
+            Ttls::Different => TTL_DAYS,
+            Ttls::Equal => 1,
+        };
         for key in trace.read_keys()? {
             // Any hundred keys in a row have the share, evenly spread.
             let has_ttl = key % 100 * percent % 100 < percent;

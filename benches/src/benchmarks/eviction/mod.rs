@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::{NO_EVICTION, Scope, maxmemory_policies};
 
-use self::application::{Application, CacheDatabase, OtherKeys, Step};
+use self::application::{Application, CacheDatabase, OtherKeys, Step, Ttls};
 use self::load::{Answered, CacheLoad};
 pub(crate) use self::recorded::Family;
 pub(crate) use self::setup::{POLICY_OF_DATABASES, Setup};
@@ -115,12 +115,11 @@ pub(crate) const WITH_TTL: Parameter<u32> = Parameter::new(
     "the cache entries that are written with a TTL, in percent",
 )
 .within(0.0, 100.0);
-const TTLS: Parameter<&str> = Parameter::new(
+const TTLS: Parameter<Ttls> = Parameter::new(
     "ttls",
     "different",
     "whether those TTLs are from one to seven days, or all one day",
-)
-.one_of(|| vec!["different", "equal"]);
+);
 const PERMANENT: Parameter<f64> = Parameter::new(
     "permanent",
     "2",

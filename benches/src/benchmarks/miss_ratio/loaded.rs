@@ -8,7 +8,7 @@ use super::{
 use crate::parameters::{rounded_down, values_of};
 use crate::round::Round;
 use crate::trace::synthetic::Synthetic;
-use crate::trace::{Format, Sample, TextOptions, TraceSelection};
+use crate::trace::{Sample, TextOptions, TraceSelection};
 
 /// The traces that the round's parameters choose. `limit` is the most requests to take from a file, unless the parameter
 /// `requests` allows fewer.
@@ -22,10 +22,10 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
     Ok(TraceSelection {
         folder: scenario.get(TRACES).map(Into::into),
         names: values_of(&round.params, TRACE.name).to_vec(),
-        format: scenario.get(FORMAT).and_then(Format::named),
+        format: scenario.get(FORMAT),
         text: TextOptions {
             columns: columns.context("columns")?,
-            separator: scenario.get(SEPARATOR).map(str::parse).transpose()?,
+            separator: scenario.get(SEPARATOR),
             has_header: scenario.get(HEADER),
         },
         limit: requests.into_iter().chain(limit).min().map(u64::from),

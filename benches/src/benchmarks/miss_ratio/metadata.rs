@@ -3,17 +3,23 @@
 use anyhow::{Result, ensure};
 
 use super::replay::{Outcome, Policy};
+use crate::parameters::choice;
 use crate::parameters::{Parameter, Scenario};
 use crate::trace::Trace;
 use crate::trace::timeline::scaled;
 
-pub(crate) const METADATA: Parameter<Option<&str>> = Parameter::new(
+pub(crate) const METADATA: Parameter<Option<Metadata>> = Parameter::new(
     "metadata",
     "",
     "whether the memory of a policy counts towards the cache size; default: free",
-)
-.one_of(|| vec!["free", CHARGED]);
-pub(super) const CHARGED: &str = "charged";
+);
+
+choice! {
+    pub(crate) enum Metadata {
+        Free = "free",
+        Charged = "charged",
+    }
+}
 
 pub(super) const BYTES: Parameter<Option<u32>> = Parameter::new(
     "bytes",

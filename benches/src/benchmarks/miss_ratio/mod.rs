@@ -30,8 +30,8 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::{Scope, maxmemory_policies};
 
-use self::metadata::CHARGED;
 pub(crate) use self::metadata::METADATA;
+use self::metadata::Metadata;
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
 
@@ -40,7 +40,8 @@ use self::size::CacheSize;
 use self::workers::{Plan, Setup};
 use super::common::CORES;
 use crate::parameters::{
-    Only, Parameter, Parameters, Role, Scenario, number, owned, parameters, seconds, values_of,
+    Choice as _, Only, Parameter, Parameters, Role, Scenario, choice, number, owned, parameters,
+    seconds, values_of,
 };
 use crate::plugins;
 use crate::record::{Metric, Row, Section, Unit, distinct};
@@ -60,12 +61,11 @@ pub(super) const TRACES: Parameter<Option<&str>> =
     Parameter::new("traces", "", "a directory with trace files")
         .with_role(Role::Setting)
         .instead_of(TRACE);
-pub(super) const FORMAT: Parameter<Option<&str>> = Parameter::new(
+pub(super) const FORMAT: Parameter<Option<Format>> = Parameter::new(
     "format",
     "",
     "the format of trace files whose names do not tell it",
 )
-.one_of(Format::names)
 .with_role(Role::Setting);
 pub(super) const HEADER: Parameter<Option<bool>> = Parameter::new(
     "header",
@@ -73,12 +73,11 @@ pub(super) const HEADER: Parameter<Option<bool>> = Parameter::new(
     "whether text files begin with a header; default: detected",
 )
 .with_role(Role::Setting);
-pub(super) const SEPARATOR: Parameter<Option<&str>> = Parameter::new(
+pub(super) const SEPARATOR: Parameter<Option<Separator>> = Parameter::new(
     "separator",
     "",
     "what separates the columns of text files; default: detected",
 )
-.one_of(Separator::names)
 .with_role(Role::Setting);
 pub(super) const COLUMNS: Parameter<Option<&str>> = Parameter::new(
     "columns",
@@ -132,7 +131,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         TRACE,
         CACHE,
         METADATA,
-        metadata::BYTES.only_with(METADATA, &[CHARGED]),
+        metadata::BYTES.only_with(METADATA, &[Metadata::Charged]),
         WARM_UP,
         RATE,
         SAMPLES,
@@ -170,12 +169,11 @@ const POLICY: Parameter<&str> = Parameter::list(
     "policies to compare; default: all, which stands for those that can evict any key",
 )
 .one_of(policy_names);
-const BASELINES: Parameter<&str> = Parameter::list(
+const BASELINES: Parameter<Baseline> = Parameter::list(
     "baselines",
     "",
     "policies to add for comparison; default: fifo, and belady for traces of up to 5M requests",
-)
-.one_of(|| vec!["fifo", "belady", "none"]);
+);
 const CACHE: Parameter<&str> = Parameter::new("cache",
             "0.3%,1%,3%,10%,30%",
             "cache size: of the working set (10%), in objects, ignoring their sizes (1000), or in bytes (64mb)",
@@ -283,16 +281,22 @@ fn policies_of(round: &Round) -> Vec<String> {
     }
 }
 
-/// The policies that are added to those of the user.
-fn baselines_of(round: &Round) -> Vec<String> {
-    match values_of(&round.params, BASELINES.name) {
-        [] => owned(&["fifo", "belady"]),
-        given => given
-            .iter()
-            .filter(|name| *name != "none")
-            .cloned()
-            .collect(),
+choice! {
+    enum Baseline {
+        Fifo = "fifo",
+        Belady = "belady",
+        None = "none",
     }
+}
+
+/// The policies that are added to those of the user.
+fn baselines_of(round: &Round) -> Vec<&'static str> {
+    let mut given = BASELINES.all_in(&round.params);
+    if given.is_empty() {
+        given = vec![Baseline::Fifo, Baseline::Belady];
+    }
+    given.retain(|&baseline| baseline != Baseline::None);
+    given.into_iter().map(Baseline::name).collect()
 }
 
 fn is_long(trace: &Trace) -> bool {
@@ -426,7 +430,7 @@ fn replay_of(setup: &Setup, variant: &Variant, seed: u64) -> Result<(Policy, Out
     let settings = settings_of(setup, variant);
     let replay = |capacity| policy.replay(&setup.trace, capacity, &settings, seed);
 
-    let outcome = if setup.scenario.get(METADATA) == Some(CHARGED) {
+    let outcome = if setup.scenario.get(METADATA) == Some(Metadata::Charged) {
         let unit_bytes = metadata::unit_bytes(&setup.scenario, &setup.trace);
         metadata::replay_charged(policy, setup.capacity, unit_bytes, replay)?
     } else {
@@ -459,7 +463,7 @@ fn row_of(
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
     }
-    if setup.scenario.get(METADATA) == Some(CHARGED) {
+    if setup.scenario.get(METADATA) == Some(Metadata::Charged) {
         row.put(CACHED_KEYS, outcome.cached_keys as f64);
         if matches!(policy, Policy::Reference(_)) {
             row.note("not charged: only the simulator has this policy");

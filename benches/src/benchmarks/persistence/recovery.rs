@@ -9,6 +9,7 @@ use dovetail_testkit::value::write_request;
 
 use crate::benchmarks::common::{BYTES, CORES, KEYS, megabytes};
 use crate::load::{Client, key_name, value};
+use crate::parameters::choice;
 use crate::parameters::{Only, Parameter, Role, Scenario, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
@@ -45,9 +46,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 const PERSISTENCE: Parameter<&str> =
     Parameter::list("persistence", "all", "the files to recover from")
         .one_of(|| vec!["rdb", "aof", "hybrid"]);
-pub(crate) const RESTART: Parameter<&str> =
-    Parameter::new("restart", "all", "when the server restarts")
-        .one_of(|| vec!["before-rewrite", "after-rewrite"]);
+pub(crate) const RESTART: Parameter<Restart> =
+    Parameter::new("restart", "all", "when the server restarts");
 const WRITES: Parameter<u32> = Parameter::new("writes", "5", "SETs of each key")
     .within(1.0, 1e3)
     .with_role(Role::Data);
@@ -60,6 +60,13 @@ const EMPTY_START: Metric = Metric::detail("start without data", Unit::Seconds);
 
 /// The number of keys that one MGET checks.
 const CHECKED_TOGETHER: usize = 200;
+
+choice! {
+    pub(crate) enum Restart {
+        BeforeRewrite = "before-rewrite",
+        AfterRewrite = "after-rewrite",
+    }
+}
 
 /// A server with all data.
 #[derive(Debug)]
@@ -124,7 +131,7 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let server = filled.server.take().context("the server has stopped")?;
     if mode == "rdb" {
         save(&mut server.client()?, "BGSAVE")?;
-    } else if trial.get(RESTART) == "after-rewrite" {
+    } else if trial.get(RESTART) == Restart::AfterRewrite {
         save(&mut server.client()?, "BGREWRITEAOF")?;
         filled.is_rewritten = true;
     }

@@ -22,12 +22,13 @@ use dovetail_testkit::{Node, Replicated};
 
 use super::modes::TIMEOUT;
 use super::sentinels::{self, DOWN_AFTER, SENTINELS, down_after};
-use super::{KILL, PARALLEL, PAUSE, measure_in_steps};
+use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::load::wait_until;
 use crate::measure::Latencies;
 use crate::parameters::{
-    Millis, Only, Parameter, Parameters, Scenario, number, parameters, values_of,
+    Millis, Only, Parameter, Parameters, Scenario, Value, Values, choice, number, parameters,
+    values_of,
 };
 use crate::record::row::{Span, Timeline};
 use crate::record::{Metric, Row, Unit};
@@ -68,16 +69,9 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const FAULT: Parameter<&str> =
-    Parameter::new("fault", "cut", "what happens to the primary for `seconds`")
-        .one_of(|| vec![CUT, KILL, PAUSE]);
-const WORKLOAD: Parameter<&str> = Parameter::new("workload", "mixed", "what the clients do")
-    .one_of(|| {
-        [MIXED]
-            .into_iter()
-            .chain(Workload::ALL.map(Workload::name))
-            .collect()
-    });
+const FAULT: Parameter<Fault> =
+    Parameter::new("fault", "cut", "what happens to the primary for `seconds`");
+const WORKLOAD: Parameter<Mix> = Parameter::new("workload", "mixed", "what the clients do");
 const DELAY: Parameter<Millis> = Parameter::new(
     "delay",
     "1",
@@ -101,8 +95,33 @@ const WRITE_LATENCY: Metric =
 const READ_LATENCY: Metric =
     Metric::lower_is_better("p50 read latency before the fault", Unit::Millis);
 
-const CUT: &str = "cut";
-const MIXED: &str = "mixed";
+choice! {
+    /// A cut of the primary's connections to the other servers, SIGKILL or SIGSTOP.
+    enum Fault {
+        Cut = "cut",
+        Kill = "kill",
+        Pause = "pause",
+    }
+}
+
+/// All workloads together, or one of them.
+#[derive(Clone, Copy)]
+enum Mix {
+    All,
+    Only(Workload),
+}
+
+impl Value for Mix {
+    type Read<'a> = Self;
+    const VALUES: Values =
+        Values::OneOf(|| [&["mixed"], &Workload::ALL.map(Workload::name)[..]].concat());
+
+    fn parse(text: &str) -> Option<Self> {
+        let one = Workload::ALL.into_iter().find(|one| one.name() == text);
+        one.map(Self::Only)
+            .or((text == "mixed").then_some(Self::All))
+    }
+}
 
 /// The time before the fault, in which the latencies are measured.
 const CALM: Duration = Duration::from_secs(1);
@@ -160,7 +179,7 @@ fn start(trial: Trial<'_>, row: &mut Row) -> Result<Shard> {
 /// Starts a primary and its followers. They have no AOF, so only the link keeps their data.
 fn start_with_link(trial: Trial<'_>, row: &mut Row) -> Result<(Replicated, Transport)> {
     ensure!(
-        trial.get(FAULT) != CUT,
+        trial.get(FAULT) != Fault::Cut,
         "not supported: a link's own connections would bypass the cut. Use fault=kill or fault=pause"
     );
     ensure!(
@@ -245,9 +264,10 @@ impl Shard {
             replicas,
         } = self.group;
 
-        let mut all = Workload::ALL.into_iter();
-        let chosen = all.find(|workload| workload.name() == scenario.get(WORKLOAD));
-        let workloads = chosen.map_or(Workload::ALL, |workload| [workload; Workload::ALL.len()]);
+        let workloads = match scenario.get(WORKLOAD) {
+            Mix::All => Workload::ALL,
+            Mix::Only(workload) => [workload; _],
+        };
         let habits = Habits {
             pause: CLIENT_PAUSE,
             waits: self.waits,
@@ -264,11 +284,11 @@ impl Shard {
 
         let fault = scenario.get(FAULT);
         match fault {
-            CUT => self.transport.silence(true),
-            PAUSE => primary.pause()?,
+            Fault::Cut => self.transport.silence(true),
+            Fault::Pause => primary.pause()?,
             // Until the process has ended, a write that it has begun can still reach the log.
-            _ if has_link => primary.crash()?,
-            _ => primary.send_kill()?,
+            Fault::Kill if has_link => primary.crash()?,
+            Fault::Kill => primary.send_kill()?,
         }
 
         let begin = clients.now();
@@ -283,10 +303,10 @@ impl Shard {
         let during = begin..clients.now();
 
         match fault {
-            CUT => self.transport.silence(false),
-            PAUSE => primary.resume()?,
-            _ if has_link => followers::restart_as_follower(&mut primary)?,
-            _ => primary.restart()?,
+            Fault::Cut => self.transport.silence(false),
+            Fault::Pause => primary.resume()?,
+            Fault::Kill if has_link => followers::restart_as_follower(&mut primary)?,
+            Fault::Kill => primary.restart()?,
         }
         if let Some(replicaof) = demotion {
             primary.run(&replicaof)?;
@@ -345,7 +365,7 @@ fn measure(shard: Shard, row: &mut Row) -> Result<()> {
     row.put(READ_LATENCY, p50_ms(reads(), during.start));
     row.put(SOME_WRITE, availability(writes(), &during));
 
-    if row.scenario.get(FAULT) == CUT {
+    if row.scenario.get(FAULT) == Fault::Cut {
         let is_cut_off = |record: &&Record| record.server == 0;
         row.put(
             CUT_OFF_WRITES,

@@ -16,9 +16,10 @@ use dovetail_testkit::process::TempDir;
 use dovetail_testkit::{Node, Replicated, Sentinels};
 
 use super::sentinels::{self, DOWN_AFTER, NAME, SENTINELS, down_after};
-use super::{KILL, PARALLEL, PAUSE, measure_in_steps};
+use super::{PARALLEL, measure_in_steps};
 use crate::benchmarks::common::CORES;
 use crate::load::{Client, texts, wait_until};
+use crate::parameters::choice;
 use crate::parameters::{Only, Parameter, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Trial};
@@ -49,12 +50,19 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const FAULT: Parameter<Option<&str>> = Parameter::new(
+choice! {
+    /// SIGKILL or SIGSTOP.
+    enum Fault {
+        Kill = "kill",
+        Pause = "pause",
+    }
+}
+
+const FAULT: Parameter<Option<Fault>> = Parameter::new(
     "fault",
     "",
     "what happens to the primary; unless given, it is killed",
-)
-.one_of(|| vec![KILL, PAUSE]);
+);
 
 pub(crate) const DOWNTIME: Metric = Metric::lower_is_better("write downtime", Unit::Millis);
 const AFTER_SUSPICION: Metric =
@@ -125,8 +133,8 @@ fn start(trial: Trial<'_>, row: &mut Row) -> Result<Shard> {
 fn fail(primary: &mut Node, row: &Row) -> Result<Instant> {
     let begin = Instant::now();
     match row.scenario.get(FAULT) {
-        Some(PAUSE) => primary.pause()?,
-        _ => primary.send_kill()?,
+        Some(Fault::Pause) => primary.pause()?,
+        Some(Fault::Kill) | None => primary.send_kill()?,
     }
     Ok(begin)
 }

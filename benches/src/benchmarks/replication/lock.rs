@@ -13,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::load::Client;
+use crate::parameters::{Choice as _, choice};
 use crate::parameters::{Millis, Parameter, parameters};
 use crate::record::row::Span;
 use crate::record::{Metric, Row, Unit};
@@ -34,9 +35,8 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const RELEASE: Parameter<&str> =
-    Parameter::list("release", "all", "how a client releases its lock")
-        .one_of(|| vec![GET_DEL, SCRIPT]);
+const RELEASE: Parameter<Release> =
+    Parameter::list("release", "all", "how a client releases its lock");
 pub(crate) const PAUSE: Parameter<Millis> = Parameter::new(
     "pause",
     "0,1,2,4",
@@ -52,8 +52,12 @@ const WORK: Parameter<Millis> = Parameter::new(
 .within(0.0, 6e4);
 const LOCKS: Parameter<usize> = Parameter::new("locks", "8", "number of locks").within(1.0, 500.0);
 
-pub(crate) const GET_DEL: &str = "get-del";
-pub(crate) const SCRIPT: &str = "script";
+choice! {
+    pub(crate) enum Release {
+        GetThenDelete = "get-del",
+        Script = "script",
+    }
+}
 
 pub(crate) const WRONG: Metric =
     Metric::lower_is_better("deleted another client's lock", Unit::Percent)
@@ -165,7 +169,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let clients = (0..CLIENTS_PER_LOCK * scenario.get(LOCKS)).map(|_| server.client());
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let plan = Plan {
-        uses_script: trial.system.variant == SCRIPT,
+        uses_script: Release::named(&trial.system.variant) == Some(Release::Script),
         ttl_ms: scenario.get(TTL),
         work: scenario.get(WORK),
         pause: scenario.get(PAUSE),

@@ -24,10 +24,6 @@ const PARALLEL: Parameter<bool> = Parameter::switch(
     "run all trials of a round at the same time, each with its own servers",
 );
 
-/// The values of `fault` that send a primary SIGKILL and SIGSTOP.
-const KILL: &str = "kill";
-const PAUSE: &str = "pause";
-
 /// Measures every system in every scenario, in two steps. `prepare` starts the servers, one trial after the other.
 /// `run` mostly waits, so with `parallel=yes` all trials of the round take this step at the same time.
 fn measure_in_steps<T: Send>(

@@ -16,7 +16,7 @@ use self::dataset::Filled;
 use self::disk::Disk;
 use super::common::{BYTES, CORES, KEYS, SECONDS, values_beside};
 use crate::measure::{Stats, ratio};
-use crate::parameters::{Parameter, Role, parameters, values_of};
+use crate::parameters::{Choice as _, Parameter, Role, choice, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use std::time::Duration;
@@ -32,14 +32,14 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         BYTES.with_default("1k").within(64.0, 1e6),
         MAXMEMORY,
         SECONDS
-            .only_with(PHASE, &["hot", "cold"])
+            .only_with(PHASE, &[Phase::Hot, Phase::Cold])
             .with_default("0.5")
             .with_role(Role::Setting),
-        PASSES.only_with(PHASE, &["hot", "cold"]),
-        DEPTH.only_with(PHASE, &["cold"]),
-        REPLACEMENTS.only_with(PHASE, &["replace"]),
-        RATE.only_with(PHASE, &["soak"]),
-        SOAK_TIME.only_with(PHASE, &["soak"]),
+        PASSES.only_with(PHASE, &[Phase::Hot, Phase::Cold]),
+        DEPTH.only_with(PHASE, &[Phase::Cold]),
+        REPLACEMENTS.only_with(PHASE, &[Phase::Replace]),
+        RATE.only_with(PHASE, &[Phase::Soak]),
+        SOAK_TIME.only_with(PHASE, &[Phase::Soak]),
         CORES,
     ],
     rounds: 1,
@@ -48,8 +48,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const PHASE: Parameter<&str> =
-    Parameter::new("phase", "all", "phases to run").one_of(|| PHASES.to_vec());
+const PHASE: Parameter<Phase> = Parameter::new("phase", "all", "phases to run");
 const MAXMEMORY: Parameter<u64> = Parameter::new(
     "maxmemory",
     "50M",
@@ -74,11 +73,20 @@ const SOAK_TIME: Parameter<Duration> = Parameter::new("duration", "5", "seconds 
     .within(0.1, 1e7)
     .with_role(Role::Setting);
 
-/// The phases, in the order in which they run. This order needs the least space on the disk. Only the last phase
-/// changes the values of the keys.
-const PHASES: [&str; 8] = [
-    "fill", "hot", "cold", "resync", "snapshot", "restart", "replace", "soak",
-];
+choice! {
+    /// The phases, in the order in which they run. This order needs the least space on the disk. Only the last phase
+    /// changes the values of the keys.
+    enum Phase {
+        Fill = "fill",
+        Hot = "hot",
+        Cold = "cold",
+        Resync = "resync",
+        Snapshot = "snapshot",
+        Restart = "restart",
+        Replace = "replace",
+        Soak = "soak",
+    }
+}
 
 /// Runs all phases on each filled server, and relates the reads to those without a store.
 fn measure(round: &mut Round) -> Result<()> {
@@ -109,13 +117,14 @@ fn measure(round: &mut Round) -> Result<()> {
 /// machine's speed affects all of them. The tables show passes like rounds.
 fn order_phases(round: &mut Round) {
     let passes = round.scenarios()[0].get(PASSES);
-    let chosen = values_of(&round.params, PHASE.name);
+    let chosen = PHASE.all_in(&round.params);
     let mut ordered = Vec::new();
-    for phase in PHASES.map(str::to_owned) {
-        let is_short = phase == "hot" || phase == "cold";
-        if chosen.contains(&phase) {
-            ordered.extend(vec![phase; if is_short { passes } else { 1 }]);
-        }
+    for phase in Phase::ALL.iter().filter(|phase| chosen.contains(phase)) {
+        let is_short = matches!(phase, Phase::Hot | Phase::Cold);
+        ordered.extend(vec![
+            phase.name().to_owned();
+            if is_short { passes } else { 1 }
+        ]);
     }
     round.set_values(PHASE.name, ordered);
 }
@@ -133,10 +142,10 @@ fn measure_phase(
     let seed = trial.seed.wrapping_add(filled.phases << 40);
     let trial = Trial { seed, ..trial };
 
-    if phase != "cold" {
+    if phase != Phase::Cold {
         disk.remove_file();
     }
-    if phase == "restart" && filled.has_store {
+    if phase == Phase::Restart && filled.has_store {
         return transfers::restart(trial, filled, row);
     }
 
@@ -145,13 +154,14 @@ fn measure_phase(
     let server = filled.server.as_mut();
     let server = server.context("the server is not running")?;
     server.watched(|server| match phase {
-        "hot" => reads::hot(trial, server, row),
-        "cold" => reads::cold(trial, server, has_store, disk, row),
-        "soak" => soak::run(trial, server, row),
+        Phase::Hot => reads::hot(trial, server, row),
+        Phase::Cold => reads::cold(trial, server, has_store, disk, row),
+        Phase::Soak => soak::run(trial, server, row),
         _ if !has_store => Ok(()),
-        "fill" => writes::fill(trial, server, fill, row),
-        "resync" => transfers::resync(trial, server, row),
-        "snapshot" => transfers::snapshot(trial, server, disk, row),
-        _ => writes::replace(trial, server, row),
+        Phase::Fill => writes::fill(trial, server, fill, row),
+        Phase::Resync => transfers::resync(trial, server, row),
+        Phase::Snapshot => transfers::snapshot(trial, server, disk, row),
+        Phase::Replace => writes::replace(trial, server, row),
+        Phase::Restart => unreachable!("a server with a store has restarted above"),
     })
 }

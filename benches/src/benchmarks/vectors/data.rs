@@ -8,7 +8,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::file::VectorFile;
 use super::{DATA, DIMENSION, DISTANCE, KEYS, QUERY_FILE};
-use crate::parameters::Scenario;
+use crate::parameters::{Scenario, choice};
 
 /// The values of `data` that are no files.
 pub(super) const GENERATED: [&str; 2] = ["clustered", "random"];
@@ -19,6 +19,15 @@ const QUERIES: usize = 1000;
 /// Clustered vectors are one of this many random centres, plus noise of this strength.
 const CENTRES: usize = 500;
 const NOISE: f32 = 0.6;
+
+choice! {
+    /// The names are those of FT.CREATE.
+    pub(super) enum Distance {
+        Cosine = "cosine",
+        L2 = "l2",
+        InnerProduct = "ip",
+    }
+}
 
 type Vectors = Vec<Vec<f32>>;
 
@@ -36,9 +45,9 @@ impl Data {
     /// Makes or reads the vectors that the parameters describe.
     pub(super) fn of(scenario: &Scenario, seed: u64) -> Result<Self> {
         let metric = match scenario.get(DISTANCE) {
-            "l2" => Metric::L2,
-            "ip" => Metric::InnerProduct,
-            _ => Metric::Cosine,
+            Distance::L2 => Metric::L2,
+            Distance::InnerProduct => Metric::InnerProduct,
+            Distance::Cosine => Metric::Cosine,
         };
         let mut rng = SmallRng::seed_from_u64(seed);
         let keys = scenario.get(KEYS) as usize;

@@ -12,8 +12,9 @@ mod servers;
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::data::{Data, GENERATED, held_out};
+use self::data::{Data, Distance, GENERATED, held_out};
 use self::file::{MAX_DIMENSION, VectorFile};
+use self::servers::Storage;
 use super::common::CORES;
 use crate::parameters::{Only, Parameter, Role, Scenario, parameters, values_of};
 use crate::plugins;
@@ -34,7 +35,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         // A file decides these two, unless they are given.
         KEYS.with_default(""),
         DIMENSION.with_default(""),
-        LINKS.unless(TYPE, &["ft-flat"]),
+        LINKS.unless(TYPE, &[Storage::Flat]),
         TARGET_RECALL,
         CORES,
     ],
@@ -48,12 +49,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ..Benchmark::DEFAULT
 };
 
-const TYPE: Parameter<&str> = Parameter::new(
+const TYPE: Parameter<Storage> = Parameter::new(
     "type",
     "q8",
     "in servers: a vector set, or FT.SEARCH over hashes",
-)
-.one_of(|| servers::TYPES.into());
+);
 const INDEX: Parameter<&str> =
     Parameter::list("index", "", "instead of servers: indexes in this process")
         .one_of(|| {
@@ -73,9 +73,8 @@ const QUERY_FILE: Parameter<Option<&str>> = Parameter::new(
     "a file with queries; otherwise rows of the data are held out",
 )
 .with_role(Role::Data);
-const DISTANCE: Parameter<&str> = Parameter::new("metric", "cosine", "the distance")
-    .one_of(|| vec!["cosine", "l2", "ip"])
-    .with_role(Role::Data);
+const DISTANCE: Parameter<Distance> =
+    Parameter::new("metric", "cosine", "the distance").with_role(Role::Data);
 const LINKS: Parameter<u32> =
     Parameter::new("M", "16", "neighbours per node of an HNSW graph").within(4.0, 128.0);
 const TARGET_RECALL: Parameter<f64> = Parameter::new(

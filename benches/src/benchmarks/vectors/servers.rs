@@ -13,14 +13,20 @@ use super::{Built, DISTANCE, EF_CONSTRUCTION, KEYS, LINKS, TYPE, sweep};
 use crate::benchmarks::common::growth_of_each;
 use crate::load::{Client, texts};
 use crate::measure::Process;
-use crate::parameters::Scenario;
+use crate::parameters::{Choice as _, Scenario, choice};
 use crate::record::Row;
 use crate::server::Server;
 
-/// The values of the parameter `type`. The first two are options of VADD.
-pub(super) const TYPES: [&str; 4] = ["q8", "noquant", HNSW, FLAT];
-const HNSW: &str = "ft-hnsw";
-const FLAT: &str = "ft-flat";
+choice! {
+    /// What holds the vectors: a vector set with this option of VADD, or a search index over hashes.
+    pub(super) enum Storage {
+        Quantized = "q8",
+        Unquantized = "noquant",
+        Hnsw = "ft-hnsw",
+        Flat = "ft-flat",
+    }
+}
+
 /// A server counts as idle once it uses less than a tenth of a core during this time.
 const IDLE_WINDOW: Duration = Duration::from_millis(100);
 /// The queries that are sent together.
@@ -46,7 +52,7 @@ pub(super) fn measure(
     let built = Built {
         bytes_per_vector: growth_of_each(empty, client.used_memory()?, keys),
         cpu_s: usage.cpu,
-        is_exact: index == FLAT,
+        is_exact: index == Storage::Flat,
     };
 
     sweep(scenario, data, built, row, |ef| {
@@ -81,14 +87,14 @@ fn write_command<'a>(args: &'a str, vector: &[f32], out: &mut Vec<u8>) {
 fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
     let index = scenario.get(TYPE);
     let links = scenario.get(LINKS);
-    let is_search = matches!(index, HNSW | FLAT);
+    let is_search = matches!(index, Storage::Hnsw | Storage::Flat);
     if is_search {
         let algorithm = match index {
-            FLAT => "FLAT 6".to_owned(),
+            Storage::Flat => "FLAT 6".to_owned(),
             _ => format!("HNSW 10 M {links} EF_CONSTRUCTION {EF_CONSTRUCTION}"),
         };
         let dimension = data.vectors[0].len();
-        let metric = scenario.get(DISTANCE).to_uppercase();
+        let metric = scenario.get(DISTANCE).name().to_uppercase();
         let create = format!(
             "FT.CREATE index SCHEMA v VECTOR {algorithm} TYPE FLOAT32 DIM {dimension} DISTANCE_METRIC {metric}"
         );
@@ -96,7 +102,8 @@ fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
     } else {
         ensure!(
             data.metric == Metric::Cosine,
-            "vector sets have only the cosine: use type={HNSW}"
+            "vector sets have only the cosine: use type={}",
+            Storage::Hnsw.name()
         );
     }
 
@@ -104,7 +111,10 @@ fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
         let args = if is_search {
             format!("HSET,{number},v,?")
         } else {
-            format!("VADD,set,FP32,?,{number},{index},M,{links},EF,{EF_CONSTRUCTION}")
+            format!(
+                "VADD,set,FP32,?,{number},{},M,{links},EF,{EF_CONSTRUCTION}",
+                index.name()
+            )
         };
         write_command(&args, &data.vectors[number as usize], out);
     })
@@ -113,19 +123,21 @@ fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
 /// The numbers of the vectors that the server finds for each query.
 fn search(
     client: &mut Client,
-    index: &str,
+    index: Storage,
     queries: &[Vec<f32>],
     ef: u32,
 ) -> Result<Vec<Vec<usize>>> {
     // Without NOTHREAD, Redis starts a thread for each search, which takes more CPU time than the search.
     let args = match index {
-        HNSW => format!(
+        Storage::Hnsw => format!(
             "FT.SEARCH,index,*=>[KNN {NEAREST} @v $q EF_RUNTIME {ef}],NOCONTENT,PARAMS,2,q,?,DIALECT,2"
         ),
-        FLAT => {
+        Storage::Flat => {
             format!("FT.SEARCH,index,*=>[KNN {NEAREST} @v $q],NOCONTENT,PARAMS,2,q,?,DIALECT,2")
         }
-        _ => format!("VSIM,set,FP32,?,COUNT,{NEAREST},EF,{ef},NOTHREAD"),
+        Storage::Quantized | Storage::Unquantized => {
+            format!("VSIM,set,FP32,?,COUNT,{NEAREST},EF,{ef},NOTHREAD")
+        }
     };
 
     let mut found = Vec::new();

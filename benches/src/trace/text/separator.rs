@@ -1,10 +1,9 @@
 //! Finds the separator of a table: the one that fits its first rows.
 
-use std::str::FromStr;
-
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
 use super::excerpt::Excerpt;
+use crate::parameters::Choice;
 use crate::trace::numbers::decimal;
 use crate::trace::rows::Text;
 
@@ -16,7 +15,13 @@ pub(crate) struct Separator {
 
 impl Separator {
     pub(super) const COMMA: Self = Self::new("comma", b',');
-    const ALL: [Self; 5] = [
+    const fn new(name: &'static str, byte: u8) -> Self {
+        Self { name, byte }
+    }
+}
+
+impl Choice for Separator {
+    const ALL: &[Self] = &[
         Self::COMMA,
         Self::new("tab", b'\t'),
         Self::new("semicolon", b';'),
@@ -24,22 +29,8 @@ impl Separator {
         Self::new("space", b' '),
     ];
 
-    const fn new(name: &'static str, byte: u8) -> Self {
-        Self { name, byte }
-    }
-
-    /// The values of the parameter `separator`.
-    pub(crate) fn names() -> Vec<&'static str> {
-        Self::ALL.map(|separator| separator.name).into()
-    }
-}
-
-impl FromStr for Separator {
-    type Err = anyhow::Error;
-
-    fn from_str(name: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|known| known.name == name);
-        found.with_context(|| format!("'{name}' is not a separator"))
+    fn name(self) -> &'static str {
+        self.name
     }
 }
 
@@ -54,7 +45,7 @@ pub(super) fn find(text: &Text<'_>) -> Result<Option<Separator>> {
     let lines = Excerpt::of(text, None)?;
     let mut candidates = Vec::new();
     let mut failure = None;
-    for separator in Separator::ALL {
+    for &separator in Separator::ALL {
         if !lines.most_rows(|row| row.cells[0].contains(char::from(separator.byte))) {
             continue;
         }

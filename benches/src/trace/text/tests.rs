@@ -5,6 +5,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
+use crate::parameters::Choice as _;
 use crate::trace::Trace;
 use crate::trace::rows::saved_somehow;
 
@@ -15,7 +16,9 @@ fn parsed(file: impl AsRef<[u8]>, given: &str) -> Result<Trace> {
         match word {
             "yes" | "no" => options.has_header = Some(word == "yes"),
             "twitter" => dialect = Dialect::Twitter,
-            _ if Separator::names().contains(&word) => options.separator = Some(word.parse()?),
+            _ if let Some(separator) = Separator::named(word) => {
+                options.separator = Some(separator)
+            }
             _ => options.columns = Some(word.parse()?),
         }
     }
