@@ -31,7 +31,7 @@ fn run(params: &str) -> Result<String, String> {
 fn every_workload_gets_the_right_replies_with_and_without_a_pipeline() {
     let record = run("items=2k").unwrap();
     assert_eq!(record.matches(CPU).count(), 2 * 17);
-    assert_eq!(record.matches(MEMORY).count(), 11);
+    assert_eq!(record.matches(MEMORY).count(), 2 * 11);
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ],
     uses_servers: Only::Never,
     rounds: 1,
-    measure: |round| round.measure_reusing(Bench::filled, measure),
+    measure: |round| round.measure_reusing(Bench::filled, leaves_data, measure),
     need: experiment::parameters::need,
     ..Benchmark::DEFAULT
 };
@@ -52,6 +52,10 @@ const SPREAD: Metric = Metric::detail("range", Unit::Percent);
 
 /// The number of requests in one timed pass.
 const REQUESTS: usize = 1 << 17;
+
+fn leaves_data(trial: Trial<'_>) -> bool {
+    experiment::load(trial).is_ok_and(|load| load.workload.leaves_data())
+}
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
     let mut requests = experiment::load(trial)?.requests();

@@ -1,6 +1,6 @@
 //! The costs of an index over hashes: building it, queries, writes, and how long other clients wait meanwhile.
 //!
-//! Each server gets the same documents and indexes them once. All phases then use that index.
+//! Each server gets the same documents and indexes them. The phases use that index until one of them has written to it.
 
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -38,7 +38,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     ],
     rounds: 3,
     measure: |round| {
-        round.measure_reusing(index, |trial, (server, built), row| {
+        let only_reads =
+            |trial: Trial<'_>| !matches!(trial.get(PHASE), Phase::Add | Phase::Replace);
+        round.measure_reusing(index, only_reads, |trial, (server, built), row| {
             server.watched(|server| measure(trial, server, built, row))
         })
     },

@@ -93,9 +93,14 @@ fn round(round: &mut Round) -> Result<()> {
             .with_options(tls::server_options(&certificates, port));
         Ok((trial.testbed.start_empty(&system)?, port))
     };
-    round.measure_reusing(start, |trial, (server, port), row| {
-        server.watched(|server| measure(trial, server, *port, &certificates, row))
-    })
+    // A server that has had connections would reuse their memory for the idle ones.
+    round.measure_reusing(
+        start,
+        |_| false,
+        |trial, (server, port), row| {
+            server.watched(|server| measure(trial, server, *port, &certificates, row))
+        },
+    )
 }
 
 /// Measures the memory of idle TLS connections, or the CPU time of one kind of handshake.

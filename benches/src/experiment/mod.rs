@@ -18,13 +18,14 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dovetail_backends::sys::process::{descriptors_in_use, raise_descriptor_limit};
 use dovetail_testkit::proxy::Proxy;
 
 use self::metrics::SYSCALLS_PER_REQUEST;
 pub(crate) use self::parameters::load;
-use self::parameters::{RTT, SYSCALLS};
+use self::parameters::{PRELOAD, RTT, SYSCALLS};
 use crate::load::recorded::Initial;
-use crate::load::{Clients, Endpoint, Limit, Load, Pace, SET, Times, Waiting};
+use crate::load::{Clients, Endpoint, Limit, Load, Pace, SET, Waiting};
 use crate::measure::{COUNTER, Recorder, ThreadClock, Usage};
 use crate::record::Row;
 use crate::round::{Round, Trial};
@@ -36,6 +37,9 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
 /// The default of the directive `maxclients`, and the connections that a measurement needs besides those of its load.
 const MAXCLIENTS: usize = 10_000;
 const SPARE_CONNECTIONS: usize = 200;
+
+/// The descriptors that this process needs for a connection through a proxy: one of the client, and eight of the proxy.
+const PROXIED_DESCRIPTORS: usize = 9;
 
 /// The minimum number of batches in a closed loop that counts system calls: in total, and per connection.
 const COUNTED_BATCHES: usize = 20_000;
@@ -49,8 +53,6 @@ pub(crate) struct Experiment {
     /// The way of the clients, which leads through the `proxies` if there is a round-trip time.
     pub(crate) endpoint: Endpoint,
     proxies: Vec<Proxy>,
-    /// The preloads that the servers have got.
-    written: Vec<(String, Times)>,
     /// What a replay must still send before it begins.
     initial: Initial,
     maxclients: usize,
@@ -67,15 +69,21 @@ pub(crate) struct Measurement {
     preempted: Duration,
 }
 
-/// Measures each system in each scenario. A server is reused until a load needs other data.
+/// Measures each system in each scenario. A server is reused only while it has exactly the data that a load declares.
 pub(crate) fn measure_round(round: &mut Round) -> Result<()> {
-    round.measure_prepared(
-        &mut Experiment::prepare,
-        &mut |trial, experiment, row| match experiment {
-            Some(experiment) => experiment.watched(|experiment| experiment.measure(trial, row)),
-            None => Ok(()),
-        },
-    )
+    round.measure_prepared(&mut Experiment::prepare, &mut measure)
+}
+
+/// Measures a row. An open loop in which the generator has stalled is repeated, again from the declared data.
+fn measure(trial: Trial<'_>, slot: &mut Option<Experiment>, row: &mut Row) -> Result<()> {
+    let mut repeats = 0;
+    while let Some(experiment) = slot
+        && !experiment.watched(|experiment| experiment.attempt(trial, repeats, row))?
+    {
+        repeats += 1;
+        *slot = Experiment::reusing(trial, load(trial)?, slot.take())?;
+    }
+    Ok(())
 }
 
 impl Experiment {
@@ -101,7 +109,9 @@ impl Experiment {
 
         // Earlier servers that do not suit stop before the new ones start.
         let reusable = earlier.filter(|earlier| {
-            load.workload.can_follow(&earlier.load.workload)
+            earlier.keeps_data(trial)
+                && load.workload.is_plain_mix()
+                && load.workload.preloads == earlier.load.workload.preloads
                 && maxclients_for(&load) <= earlier.maxclients
         });
         let Some(mut experiment) = reusable else {
@@ -110,6 +120,11 @@ impl Experiment {
         experiment.load = load;
         experiment.set_up(trial)?;
         Ok(Some(experiment))
+    }
+
+    /// Whether the servers still have their first data after a run. The user's own preload may have given it TTLs.
+    fn keeps_data(&self, trial: Trial<'_>) -> bool {
+        self.load.workload.leaves_data() && trial.get(PRELOAD).is_none()
     }
 
     /// Starts the deployment that the scenario describes, and writes the data for `load`.
@@ -138,31 +153,36 @@ impl Experiment {
             deployment,
             load,
             proxies: Vec::new(),
-            written: Vec::new(),
+
             initial,
             maxclients,
         };
         experiment.set_up(trial)?;
+        experiment.watched(|experiment| experiment.fill(trial))?;
         Ok(experiment)
     }
 
-    /// Makes the running servers and the way to them ready for the load.
+    /// Makes the way to the running servers ready for the load.
     fn set_up(&mut self, trial: Trial<'_>) -> Result<()> {
         trial.system.ensure_room_for(self.load.connections())?;
         let rtt = trial.get(RTT).unwrap_or_default();
+        if !rtt.is_zero() {
+            let nodes = self.deployment.endpoint.nodes.len();
+            reserve_descriptors(nodes * self.load.connections())?;
+        }
         (self.endpoint, self.proxies) = delayed(&self.deployment.endpoint, rtt / 2)?;
-        self.watched(|experiment| experiment.fill(trial))
+        let command = trial.get(parameters::WORKLOAD).split_whitespace();
+        self.endpoint.configured.note(command);
+        Ok(())
     }
 
-    fn fill(&mut self, trial: Trial<'_>) -> Result<()> {
+    fn fill(&self, trial: Trial<'_>) -> Result<()> {
         let mut client = self.deployment.client()?;
         if trial.system.kind.is_null() {
             // The null responder stores nothing, but takes the length of its replies from the last SET.
             return client.repeat_command(1, SET, self.load.sizes.mean());
         }
-        let command = trial.get(parameters::WORKLOAD).split_whitespace();
-        self.endpoint.configured.note(command);
-        self.load.fill(&mut client, &mut self.written)
+        self.load.fill(&mut client)
     }
 
     /// Runs `work`. If a local server has exited meanwhile, the error reports the exit.
@@ -227,27 +247,21 @@ impl Experiment {
         Ok(())
     }
 
-    /// Connects, warms up, runs the load, and fills the row.
-    fn measure(&mut self, trial: Trial<'_>, row: &mut Row) -> Result<()> {
+    /// Connects, warms up, runs the load, and fills the row. Returns false instead if the run should be repeated.
+    fn attempt(&self, trial: Trial<'_>, repeats: u32, row: &mut Row) -> Result<bool> {
         let shares_core = self.has_neighbours() || trial.testbed.pinning.is_shared();
-        let mut repeats = 0;
-        let (mut clients, measurement) = loop {
-            let mut clients = self.connect()?;
-            if shares_core {
-                clients.set_waiting(Waiting::Yields);
-            }
-            clients.warm_up(WARM_UP)?;
-            let measurement = self.observe(|| clients.run())?;
+        let mut clients = self.connect()?;
+        if shares_core {
+            clients.set_waiting(Waiting::Yields);
+        }
+        clients.warm_up(WARM_UP)?;
+        let measurement = self.observe(|| clients.run())?;
 
-            // A recording needs a new server for each replay.
-            let may_repeat =
-                repeats < open_loop::REPEATS && !shares_core && clients.replay().is_none();
-            if !(may_repeat && open_loop::has_stalled(trial, &measurement)) {
-                break (clients, measurement);
-            }
-            repeats += 1;
-            self.fill(trial)?;
-        };
+        // A replay would take too long.
+        let may_repeat = repeats < open_loop::REPEATS && !shares_core && clients.replay().is_none();
+        if may_repeat && open_loop::has_stalled(trial, &measurement) {
+            return Ok(false);
+        }
 
         self.put(&clients, &measurement, row)?;
         if measurement.recorder.offer.is_some() {
@@ -268,7 +282,7 @@ impl Experiment {
         if let Some((run, calls)) = self.count_syscalls(trial, &mut clients, &[])? {
             row.put(SYSCALLS_PER_REQUEST, calls / run.requests as f64);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// If the user has asked for it, runs the clients again, and counts the system calls with these `names`, or else all. That
@@ -302,6 +316,19 @@ impl Measurement {
 
 fn maxclients_for(load: &Load) -> usize {
     MAXCLIENTS.max(load.connections() + SPARE_CONNECTIONS)
+}
+
+/// Lets this process open enough descriptors for so many more connections through proxies.
+fn reserve_descriptors(connections: usize) -> Result<()> {
+    let needed = (descriptors_in_use() + PROXIED_DESCRIPTORS * connections) as u64;
+    // A proxy keeps some descriptors of connections that have ended.
+    let limit = raise_descriptor_limit(4 * needed)?;
+    ensure!(
+        limit >= needed,
+        "the proxy for rtt needs {needed} open files, but this process may have {limit}: use fewer connections, or raise \
+         the hard limit of `ulimit -n`"
+    );
+    Ok(())
 }
 
 /// The way through proxies that delay each direction by `one_way`, and these proxies.

@@ -9,7 +9,7 @@ use super::recorded::Plan;
 use super::request::Requests;
 use super::schedule::Schedule;
 use super::sizes::ValueSizes;
-use super::workload::{SUBSCRIBERS, Times, Traffic, Workload};
+use super::workload::{SUBSCRIBERS, Traffic, Workload};
 use super::ycsb::Ycsb;
 
 #[derive(Clone, Debug)]
@@ -60,20 +60,13 @@ impl Load {
         Requests::new(mix, *order, self.pipeline, keys, self.seed)
     }
 
-    /// Writes the data that the workload needs. `written` has the preloads that the server has got before, and gains the new ones.
-    pub(crate) fn fill(
-        &self,
-        client: &mut Client,
-        written: &mut Vec<(String, Times)>,
-    ) -> Result<()> {
+    /// Writes the data that the workload needs into an empty server.
+    pub(crate) fn fill(&self, client: &mut Client) -> Result<()> {
         if let Traffic::Ycsb(_) = self.workload.traffic {
             Ycsb::load(client, self.keys)?;
         }
-        for preload @ (command, times) in &self.workload.preloads {
-            if matches!(times, Times::Always(_)) || !written.contains(preload) {
-                client.repeat_command(times.with_keys(self.keys), command, self.sizes)?;
-                written.push(preload.clone());
-            }
+        for (command, times) in &self.workload.preloads {
+            client.repeat_command(times.with_keys(self.keys), command, self.sizes)?;
         }
         Ok(())
     }

@@ -36,8 +36,6 @@ pub(crate) enum Times {
     Keys,
     /// The command is sent this many times.
     Fixed(u32),
-    /// The command is sent this many times before every measurement, because the load changes the data.
-    Always(u32),
 }
 
 /// Commands that write data before a load, so that its commands find them and the dataset does not grow during the
@@ -76,10 +74,10 @@ macro_rules! compare_and_delete {
 const STRINGS: Preloads = &[(SET, Times::Keys)];
 /// Writes a thousand lists of about 4,000 elements each: more than one measurement can pop.
 const POPPED: Preloads = &[
-    ("DEL list:__key__", Times::Always(1_000)),
+    ("DEL list:__key__", Times::Fixed(1_000)),
     (
         concat!("RPUSH list:__rand:1000__", ten!(ten!(" __data__"))),
-        Times::Always(40_000),
+        Times::Fixed(40_000),
     ),
 ];
 /// Writes a thousand lists of a hundred elements each.
@@ -138,8 +136,8 @@ const ORDERS: Preloads = &[(
 )];
 /// Creates an empty Bloom filter, with room for more items than one measurement adds.
 const EMPTY_FILTER: Preloads = &[
-    ("DEL empty", Times::Always(1)),
-    ("BF.RESERVE empty 0.01 5000000", Times::Always(1)),
+    ("DEL empty", Times::Fixed(1)),
+    ("BF.RESERVE empty 0.01 5000000", Times::Fixed(1)),
 ];
 /// Fills a Bloom filter with half a million items.
 const FILTER: Preloads = &[
@@ -148,8 +146,8 @@ const FILTER: Preloads = &[
 ];
 /// Creates ten thousand empty time series.
 const EMPTY_SERIES: Preloads = &[
-    ("DEL series:__key__", Times::Always(10_000)),
-    ("TS.CREATE series:__key__", Times::Always(10_000)),
+    ("DEL series:__key__", Times::Fixed(10_000)),
+    ("TS.CREATE series:__key__", Times::Fixed(10_000)),
 ];
 /// Writes a time series of a thousand samples, with values from 0.0 to 24.9.
 const SAMPLES: Preloads = &[(
@@ -169,7 +167,7 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("mget10", concat!("MGET", ten!(" key:__key__")), STRINGS),
     ("publish", "PUBLISH news __data__", &[]),
     // One list that starts empty and grows.
-    ("lpush", "LPUSH list __data__", &[("DEL list", Times::Always(1))]),
+    ("lpush", "LPUSH list __data__", &[("DEL list", Times::Fixed(1))]),
     ("lpop", "LPOP list:__rand:1000__", POPPED),
     ("lrange100", "LRANGE hundred:__rand:1000__ 0 99", LISTS),
     ("sadd", "SADD set member:__rand:1000000__", &[("SADD set member:__key__", Times::Fixed(1_000_000))]),
@@ -183,11 +181,11 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("zrangebyscore10-1Mset", "ZRANGEBYSCORE million __rand:999000__ +inf LIMIT 0 10", MILLION),
     ("arset", "ARSET array __rand:1000000__ __data__", ARRAY),
     ("arget", "ARGET array __rand:1000000__", ARRAY),
-    ("arinsert", "ARINSERT inserted __data__", &[("DEL inserted", Times::Always(1))]),
+    ("arinsert", "ARINSERT inserted __data__", &[("DEL inserted", Times::Fixed(1))]),
     ("hsetex", "HSETEX session:__rand:100000__ EX 3600 FIELDS 1 f7 __data__", SESSIONS),
     ("hgetex", "HGETEX session:__rand:100000__ EX 3600 FIELDS 1 f7", SESSIONS),
     // One stream that starts empty and grows.
-    ("xadd", "XADD stream * f0 __data__ f1 __data__ f2 __data__", &[("DEL stream", Times::Always(1))]),
+    ("xadd", "XADD stream * f0 __data__ f1 __data__ f2 __data__", &[("DEL stream", Times::Fixed(1))]),
     // The stream is capped: each new entry removes the oldest one.
     ("xadd-maxlen", "XADD capped MAXLEN = 1000 * f0 __data__ f1 __data__ f2 __data__", &[]),
     ("xrange100", "XRANGE entries __rand:99000__ + COUNT 100", ENTRIES),
@@ -333,13 +331,13 @@ impl Workload {
         }
     }
 
-    /// Whether it can use the server of an `earlier` workload. A replay needs a new one, and other directives would change its cost.
-    pub(crate) fn can_follow(&self, earlier: &Self) -> bool {
-        let leaves_directives = earlier
-            .preloads
-            .iter()
-            .any(|preload| preload.0.starts_with("CONFIG ") && !self.preloads.contains(preload));
-        self.recording().is_none() && !leaves_directives
+    /// Whether the data is the same after a run as before, so that another measurement can use it.
+    pub(crate) fn leaves_data(&self) -> bool {
+        let only_reads = |share: &Share| {
+            share.request.command_name() == b"PING"
+                || flags_of(&share.request).is_some_and(|flags| flags.contains(Flags::READONLY))
+        };
+        matches!(self.traffic, Traffic::Mix) && self.mix.iter().all(only_reads)
     }
 
     /// Whether the null responder knows the replies to all its requests.
@@ -384,7 +382,7 @@ impl Times {
     pub(crate) fn with_keys(self, keys: u32) -> u32 {
         match self {
             Self::Keys => keys,
-            Self::Fixed(times) | Self::Always(times) => times,
+            Self::Fixed(times) => times,
         }
     }
 }
@@ -407,24 +405,21 @@ pub(crate) fn is_recording(text: &str) -> bool {
     !names().contains(&text) && (looks_like_path || Path::new(text).is_file())
 }
 
-/// Whether a request may change data, according to the engine's command table.
+/// Whether a request is known to change data, or to be replicated.
 fn is_write(request: &Request) -> bool {
+    flags_of(request).is_some_and(|flags| flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE))
+}
+
+/// The flags of a request in the engine's command table. `None` for a command that only other servers may have.
+fn flags_of(request: &Request) -> Option<Flags> {
     let mut bytes = Vec::new();
     request.write_numbered(0, &mut bytes);
-    let Ok(Some((command, _))) = Value::decode(&bytes) else {
-        return false;
-    };
+    let (command, _) = Value::decode(&bytes).ok()??;
     let argv: Vec<_> = command.elements().iter().filter_map(Value::bytes).collect();
 
     let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, dovetail_engine::MODULES);
-    let id = table.resolve(&OwnedArgs::from_argv(&argv).args());
-    id.is_ok_and(|id| {
-        table
-            .row(id)
-            .spec
-            .flags
-            .intersects(Flags::WRITE | Flags::MAY_REPLICATE)
-    })
+    let id = table.resolve(&OwnedArgs::from_argv(&argv).args()).ok()?;
+    Some(table.row(id).spec.flags)
 }
 
 #[cfg(test)]
@@ -432,11 +427,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_evicting_workload_follows_one_on_the_same_server() {
-        let [get, evicting] =
-            ["get", "set-evicting"].map(|name| Workload::parse(name, 16).unwrap());
-        assert!(get.can_follow(&get) && evicting.can_follow(&evicting));
-        assert!(!get.can_follow(&evicting));
+    fn only_workloads_that_are_known_to_read_leave_their_data() {
+        let leaves_data = |text| Workload::parse(text, 16).unwrap().leaves_data();
+        for text in ["get", "ping", "get+hget", "TTL key:__rand__"] {
+            assert!(leaves_data(text), "{text}");
+        }
+        for text in [
+            "get:9+set",
+            "lock",
+            "ycsb-a",
+            "CONFIG SET hz 9",
+            "OTHER.MODULE key",
+        ] {
+            assert!(!leaves_data(text), "{text}");
+        }
     }
 
     #[test]

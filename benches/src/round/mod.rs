@@ -155,15 +155,22 @@ impl Round {
         })
     }
 
-    /// Like [`Self::measure_prepared`]. The result of `start` is used again for all scenarios that need the same data.
+    /// Like [`Self::measure_prepared`]. The result of `start` is used again for the next scenario that needs the same data,
+    /// if `leaves_data` is true for the measurement in between.
     pub(crate) fn measure_reusing<T>(
         &mut self,
         start: impl Fn(Trial<'_>) -> Result<T>,
+        leaves_data: fn(Trial<'_>) -> bool,
         mut measure: impl FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()>,
     ) -> Result<()> {
-        let mut prepare =
-            |trial: Trial<'_>, earlier: Option<T>| earlier.map_or_else(|| start(trial), Ok);
-        self.measure_prepared(&mut prepare, &mut measure)
+        let mut prepare = |trial: Trial<'_>, earlier: Option<(T, bool)>| {
+            let intact = earlier.filter(|&(_, is_intact)| is_intact);
+            let state = intact.map_or_else(|| start(trial), |(state, _)| Ok(state))?;
+            Ok((state, leaves_data(trial)))
+        };
+        self.measure_prepared(&mut prepare, &mut |trial, (state, _), row| {
+            measure(trial, state, row)
+        })
     }
 
     /// Like [`Self::measure_each`], but prepares all systems before it measures a scenario, so that their measurements

@@ -81,16 +81,20 @@ struct Baseline {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    round.measure_reusing(baseline, |trial, baseline, row| {
-        for factor in FILL_FACTORS {
-            let mut server = trial.start_server(&[])?;
-            let fill = factor * baseline.fill;
-            if server.watched(|server| measure(trial, server, *baseline, fill, row))? {
-                return Ok(());
+    round.measure_reusing(
+        baseline,
+        |_| true,
+        |trial, baseline, row| {
+            for factor in FILL_FACTORS {
+                let mut server = trial.start_server(&[])?;
+                let fill = factor * baseline.fill;
+                if server.watched(|server| measure(trial, server, *baseline, fill, row))? {
+                    return Ok(());
+                }
             }
-        }
-        bail!("writing the keys took too long: the first expire time has passed")
-    })
+            bail!("writing the keys took too long: the first expire time has passed")
+        },
+    )
 }
 
 fn baseline(trial: Trial<'_>) -> Result<Baseline> {

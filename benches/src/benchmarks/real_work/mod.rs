@@ -46,7 +46,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         CORES,
     ],
     rounds: 5,
-    measure: |round| round.measure_reusing(Application::start, measure),
+    measure: |round| round.measure_reusing(Application::start, |_| false, measure),
     ..Benchmark::DEFAULT
 };
 
@@ -108,7 +108,7 @@ const SAMPLING_TIME: Duration = Duration::from_millis(2100);
 struct Application {
     server: Deployment,
     clients: Clients,
-    /// The growth of the server per item. Only the first measurement after the start reports it.
+    /// The growth of the server per item.
     item_size: Option<ItemSize>,
 }
 

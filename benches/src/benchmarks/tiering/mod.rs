@@ -92,9 +92,12 @@ choice! {
 fn measure(round: &mut Round) -> Result<()> {
     order_phases(round);
     let mut disk = Disk::default();
-    round.measure_reusing(Filled::start, |trial, filled, row| {
-        measure_phase(trial, filled, &mut disk, row)
-    })?;
+    // The phases have a fixed order, and no phase follows the one that changes values.
+    round.measure_reusing(
+        Filled::start,
+        |_| true,
+        |trial, filled, row| measure_phase(trial, filled, &mut disk, row),
+    )?;
 
     for (name, metric) in [
         ("CPU vs cold=none", reads::HOT_CPU),
