@@ -100,12 +100,17 @@ impl Recorder {
         (self.requests + self.unmeasured) as f64
     }
 
-    /// The length of the run, until the last reply or the end of the schedule.
+    /// The length of the run. With a schedule, that is its length, plus the time that a queue has taken to drain after it.
     pub(crate) fn seconds(&self) -> f64 {
-        let scheduled = self.offer.as_ref().map(|offer| offer.length);
-        self.elapsed
-            .max(scheduled.unwrap_or_default())
-            .as_secs_f64()
+        let Some(offer) = &self.offer else {
+            return self.elapsed.as_secs_f64();
+        };
+        // The last reply takes its usual time even without a queue. If a queue has grown steadily, that is half of its delay.
+        let medians = self
+            .commands()
+            .map(|(_, latencies)| latencies.micros_at(50.0) / 1e6);
+        let drained = self.elapsed.as_secs_f64() - medians.fold(0.0, f64::max);
+        drained.max(offer.length.as_secs_f64())
     }
 
     /// The rate that was reached, in requests per second.
@@ -181,5 +186,26 @@ mod tests {
             });
             assert_eq!(run.is_overloaded(), expected, "{answered} in {elapsed} ms");
         }
+    }
+
+    #[test]
+    fn long_round_trip_is_no_overload_but_a_growing_latency_is() {
+        let run = |latency_of: fn(u64) -> u64| {
+            let mut run = Recorder::of(["get", "set"]);
+            run.record(0, MS(1), 900);
+            for number in 1..=100 {
+                run.record(1, MS(latency_of(number)), 1);
+            }
+            (run.requests, run.elapsed) = (1_000, MS(1_000 + latency_of(100)));
+            run.offer = Some(Offer {
+                length: MS(1_000),
+                requests: 1_000,
+                ..Offer::default()
+            });
+            run
+        };
+        assert_eq!(run(|_| 400).per_second(), 1_000.0);
+        assert!(!run(|_| 400).is_overloaded());
+        assert!(run(|number| 400 + 2 * number).is_overloaded());
     }
 }
