@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use anyhow::{Context as _, Result};
 use dovetail_seam::persistence::shell_word;
 
 /// The text with a visible escape for each character that would control a terminal. Line breaks and tabs stay.
@@ -27,6 +28,12 @@ pub(crate) fn for_spreadsheet(cell: &str) -> Cow<'_, str> {
     } else {
         cell.into()
     }
+}
+
+/// Splits a command line into its words, as a shell does.
+pub(crate) fn words_of(line: &str) -> Result<Vec<String>> {
+    let words = shlex::split(line).filter(|words| !words.is_empty());
+    words.with_context(|| format!("'{line}' is empty, or has a quote that is not closed"))
 }
 
 /// Joins `args` into a command line for a shell.

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks;
+use crate::escape::words_of;
 use crate::notes::{self, LESSONS, Lesson, NOTES, Peers};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
@@ -130,7 +131,8 @@ impl Invocation {
             entry.peers = None;
         }
 
-        let mut texts = entry.command.split_whitespace();
+        let words = words_of(&entry.command)?;
+        let mut texts = words.iter().map(String::as_str);
         let benchmark = benchmark(texts.next().unwrap_or_default())?;
         let mut given = parse_parameters(texts)?;
         if let Some((param, _)) = given
@@ -409,5 +411,24 @@ mod tests {
             let error = asked(suite, text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn suite_and_peer_may_have_quotes() {
+        let entries = vec![entry("requests 'workload=INCR count' keys=9")];
+        let given = invocations(entries, &Parameters::new())
+            .unwrap()
+            .remove(0)
+            .given;
+        assert_eq!(texts_of(&given), ["workload=INCR count", "keys=9"]);
+
+        let programs = crate::server::Programs {
+            peers: vec![r#"own='/my builds/server' --save """#.to_owned()],
+            ..Default::default()
+        };
+        assert_eq!(
+            programs.given_peers().unwrap()[0].command,
+            ["/my builds/server", "--save", ""]
+        );
     }
 }

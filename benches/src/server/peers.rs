@@ -9,6 +9,7 @@ use dovetail_testkit::process::TempDir;
 
 use super::process::Server;
 use super::systems::{Kind, System};
+use crate::escape::words_of;
 use crate::load::Client;
 use crate::parameters::is_plain_name;
 
@@ -47,7 +48,12 @@ pub(crate) fn parse(text: &str) -> Result<System> {
     if command.trim().is_empty() || !is_plain_name(name) {
         bail!("'{text}' is not of the form name=COMMAND");
     }
-    Ok(System::new(name, Kind::Peer, command.split_whitespace()))
+    let words = words_of(command)?;
+    Ok(System::new(
+        name,
+        Kind::Peer,
+        words.iter().map(String::as_str),
+    ))
 }
 
 /// Returns those of `directives` that the CONFIG GET of a peer knows. A local peer is started for that.
