@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 use dovetail_testkit::process::TempDir;
 use dovetail_testkit::{Node, Replicated, eventually};
@@ -15,6 +15,7 @@ use super::systems::{Kind, System};
 use super::testbed::Testbed;
 use crate::load::{Client, wait_until};
 use crate::record::Row;
+use crate::report::print_aside;
 use crate::sweep;
 
 /// The note of each row in which an outside link has failed over.
@@ -23,6 +24,11 @@ const NO_PROMISE: &str =
 
 /// How long a link may take to reach its broker.
 const LINK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A follower that takes longer than this to find a new log probably looks in the wrong place.
+const USUAL_WAIT: Duration = Duration::from_secs(3);
+const UNSHARED_LOG: &str =
+    "if the link keeps its log in a folder, declare that with Parameter::shared_folder";
 
 /// Starts a primary with the outside link of `system`, and its followers. Also returns the folder that they share.
 pub(crate) fn start_for_failover(
@@ -88,9 +94,34 @@ pub(super) fn start(mut primary: Node, mut replicas: Vec<Node>) -> Result<Replic
         }
     }
     for replica in &replicas {
-        replica.await_field("master_link_status", "up")?;
+        await_following(replica)?;
     }
     Ok(Replicated { primary, replicas })
+}
+
+/// Waits until a follower has found the log of its primary. The user learns early what is wrong if it does not.
+fn await_following(follower: &Node) -> Result<()> {
+    let mut client = Client::connect(follower)?;
+    let mut problem = String::new();
+    let mut wait = |timeout| {
+        let waited = wait_until(
+            timeout,
+            "a follower has not found the log of its primary",
+            || {
+                let info = client.info("replication")?;
+                let reported = info
+                    .field("replication_log_problem")
+                    .filter(|text| !text.is_empty());
+                reported.unwrap_or(UNSHARED_LOG).clone_into(&mut problem);
+                Ok(info.field("master_link_status") == Some("up"))
+            },
+        );
+        waited.map_err(|error| anyhow!("{error:#}: {problem}"))
+    };
+    wait(USUAL_WAIT).or_else(|error| {
+        print_aside(&format!("Still waiting, because {error}"));
+        wait(LINK_TIMEOUT)
+    })
 }
 
 /// A follower that started as a primary would compete for the link.
