@@ -82,6 +82,7 @@ macro_rules! poller {
             streams::a_burst_arrives_in_order [3],
             streams::a_client_that_sends_without_a_pause_keeps_no_other_waiting [8],
             streams::the_bytes_of_several_clients_do_not_mix [3],
+            streams::waiting_replies_of_several_clients_do_not_mix [1, 3],
             streams::a_large_reply_waits_until_the_peer_reads [1],
             streams::replies_after_a_stalled_one_keep_their_order [3],
             streams::replies_with_shared_values_are_sent_completely [1],

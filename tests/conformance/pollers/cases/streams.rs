@@ -87,6 +87,30 @@ pub fn the_bytes_of_several_clients_do_not_mix<S: Environment>() {
     }
 }
 
+/// After a zero-copy send, the kernel reads a reply only when the peer has room for it. Its buffer must not be reused before.
+pub fn waiting_replies_of_several_clients_do_not_mix<S: Environment>() {
+    const CLIENTS: u8 = 3;
+    const REPLIES: u8 = 32;
+
+    let (mut fixture, at) = Fixture::<S>::new();
+    let mut clients = Vec::from_iter((0..CLIENTS).map(|_| (fixture.client(&at), Vec::new())));
+    for round in 0..REPLIES {
+        for (number, ((_, conn), sent)) in (0..).zip(&mut clients) {
+            let reply = pattern(round * CLIENTS + number, 16 << 10);
+            fixture.send(*conn, &reply);
+            fixture.tick(&mut |_, _, _| {});
+            sent.extend(reply);
+        }
+    }
+
+    for ((peer, _), sent) in &mut clients {
+        assert!(
+            fixture.peer_receives(peer, sent.len()) == *sent,
+            "each peer receives its own replies"
+        );
+    }
+}
+
 pub fn a_large_reply_waits_until_the_peer_reads<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
     let (mut peer, conn) = fixture.client(&at);
