@@ -27,6 +27,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
         misses.contains(",belady,2,68.75,62.50,62.50,68.75,75.00,75.00,0\n"),
         "{misses}"
     );
+    assert!(file("details.csv").contains("eviction picks/op"));
     assert!(file("miss-ratio-of-fifo.tex").contains("two-choices"));
     assert!(file("miss-ratio-of-fifo.svg").contains("two-choices"));
     assert!(file("miss-ratio-of-fifo.svg").contains(">Sampled LRU (Redis)<"));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dovetail_seam::counters as seam;
 use dovetail_testkit::Info;
 
 use crate::load::Fields;
@@ -24,7 +25,7 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Compares the `INFO` of each primary `before` a measurement with that `after` it.
-    pub(super) fn between(before: &[Fields], after: &[Fields]) -> Self {
+    pub(crate) fn between(before: &[Fields], after: &[Fields]) -> Self {
         let growth = |prefix| {
             let earlier = sums(before, prefix);
             let mut totals = sums(after, prefix);
@@ -41,6 +42,22 @@ impl Counters {
             totals: growth("backend_total_"),
             levels: sums(after, "backend_level_"),
         }
+    }
+
+    /// What an eviction policy in this process has reported, under the names that `INFO` would give it.
+    pub(crate) fn of_policy(reported: &seam::Counters) -> Self {
+        let mut counters = Self::default();
+        for counter in reported.iter() {
+            let name = counter
+                .name
+                .replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+            let sums = match counter.kind {
+                seam::CounterKind::Total => &mut counters.totals,
+                seam::CounterKind::Level => &mut counters.levels,
+            };
+            *sums.entry(format!("eviction_{name}")).or_default() += counter.value as f64;
+        }
+        counters
     }
 
     /// Adds a column for each counter of a backend. A total is divided by the number of `requests`.

@@ -205,6 +205,10 @@ impl Builder {
         }
         let totals = self.timeline.end;
         ensure!(totals.reads > 0, "has no requests that read an object");
+        // Without operations, nothing but a warm-up depends on the times.
+        if self.has_operations {
+            self.timeline.ensure_in_order()?;
+        }
         if self.skipped_lines > 0 {
             read_as += &format!(", skipping {}", lines_without_request(self.skipped_lines));
         }

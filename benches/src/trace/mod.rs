@@ -28,6 +28,7 @@ use self::builder::Builder;
 pub(crate) use self::files::Format;
 use self::input::Input;
 pub(crate) use self::input::decoded;
+pub(crate) use self::numbers::TimeUnit;
 pub(crate) use self::rows::Text;
 pub(crate) use self::sample::Sample;
 pub(crate) use self::source::{Source, Stamp};

@@ -5,14 +5,31 @@ use std::ops::Range;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::parameters::{Choice as _, choice};
+
 /// The Unix times from 2001 to 2106, in seconds. These ranges do not overlap for any two units.
 const UNIX_SECONDS: Range<u64> = 1_000_000_000..1 << 32;
-/// The units of Unix times that are finer than seconds, with how many of each make a second.
-const FINE_UNITS: [(&str, u64); 3] = [
-    ("milliseconds", 1_000),
-    ("microseconds", 1_000_000),
-    ("nanoseconds", 1_000_000_000),
-];
+
+choice! {
+    /// The unit of the times in a trace.
+    pub(crate) enum TimeUnit {
+        Seconds = "s",
+        Millis = "ms",
+        Micros = "us",
+        Nanos = "ns",
+    }
+}
+
+impl TimeUnit {
+    const fn per_second(self) -> u64 {
+        match self {
+            Self::Seconds => 1,
+            Self::Millis => 1_000,
+            Self::Micros => 1_000_000,
+            Self::Nanos => 1_000_000_000,
+        }
+    }
+}
 
 /// Parses a whole number that is not negative, such as `4096`, `4096.0`, `4096,00` or `1e+05`.
 #[inline]
@@ -105,8 +122,9 @@ pub(super) fn ensure_not_rounded(cell: &[u8]) -> Result<()> {
 /// How a column writes its times.
 #[derive(Clone, Debug)]
 pub(super) struct Clock {
-    unit: &'static str,
-    per_second: u64,
+    unit: TimeUnit,
+    /// Whether the user has given the unit, or the times are Unix times, which have only one.
+    pub(super) is_certain: bool,
     /// The times that fit the unit, in seconds.
     range: Range<u64>,
     /// Whether the column is known to have decimals, so that `1.250` has no thousands separator.
@@ -114,23 +132,28 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Takes the unit from the first of the `samples`. [`Self::seconds`] refuses any time that has another.
-    pub(super) fn of(samples: &[&[u8]]) -> Self {
+    /// Takes the `given` unit, or else that of the first of the `samples`. [`Self::seconds`] refuses any time that has another.
+    pub(super) fn of(samples: &[&[u8]], given: Option<TimeUnit>) -> Self {
         let has_decimals = samples.iter().any(|cell| {
             decimal(cell).is_some_and(|time| time.fract() != 0.0) && !may_have_thousands(cell)
         });
         let first = samples
             .first()
             .and_then(|cell| rounded_down(decimal(cell)?));
-        let fine = FINE_UNITS
-            .into_iter()
-            .find(|(_, per_second)| UNIX_SECONDS.contains(&(first.unwrap_or(0) / per_second)));
+        let is_unix =
+            |unit: &TimeUnit| UNIX_SECONDS.contains(&(first.unwrap_or(0) / unit.per_second()));
+        let of_unix_time = TimeUnit::ALL.iter().copied().find(is_unix);
 
-        let (unit, per_second) = fine.unwrap_or(("seconds", 1));
+        let is_fine_unix_time =
+            given.is_none() && of_unix_time.is_some_and(|unit| unit != TimeUnit::Seconds);
         Self {
-            unit,
-            per_second,
-            range: fine.map_or(0..UNIX_SECONDS.end, |_| UNIX_SECONDS),
+            unit: given.or(of_unix_time).unwrap_or(TimeUnit::Seconds),
+            is_certain: given.or(of_unix_time).is_some(),
+            range: if is_fine_unix_time {
+                UNIX_SECONDS
+            } else {
+                0..UNIX_SECONDS.end
+            },
             has_decimals,
         }
     }
@@ -143,13 +166,13 @@ impl Clock {
             None => self.time_in_other_form(cell)?,
         };
         // Most traces count seconds, and need not pay for a division.
-        let seconds = match self.per_second {
+        let seconds = match self.unit.per_second() {
             1 => time,
             per_second => time / per_second,
         };
         ensure!(
             self.range.contains(&seconds),
-            "the time {} is not in {self}: give all times in seconds, or all as Unix times in one unit",
+            "the time {} is not in {self}: give all times in one unit, and name it with time-unit=",
             cell.escape_ascii()
         );
         Ok(seconds)
@@ -167,7 +190,12 @@ impl Clock {
 
 impl fmt::Display for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.unit)
+        f.write_str(match self.unit {
+            TimeUnit::Seconds => "seconds",
+            TimeUnit::Millis => "milliseconds",
+            TimeUnit::Micros => "microseconds",
+            TimeUnit::Nanos => "nanoseconds",
+        })
     }
 }
 
@@ -199,7 +227,7 @@ mod tests {
 
     fn seconds(column: &str) -> Result<Vec<u64>> {
         let cells: Vec<_> = column.split(' ').map(str::as_bytes).collect();
-        let clock = Clock::of(&cells);
+        let clock = Clock::of(&cells, None);
         cells.iter().map(|cell| clock.seconds(cell)).collect()
     }
 

@@ -99,7 +99,7 @@ impl TraceSelection {
         let is_text = |path| matches!(self.format.or(Format::of_path(path)), Some(Format::Text(_)));
         ensure!(
             self.text == TextOptions::default() || paths.any(is_text),
-            "columns=, separator= and header= apply to text files, but none of the traces is one"
+            "columns=, separator=, header= and time-unit= apply to text files, but none of the traces is one"
         );
         Ok(sources)
     }

@@ -1,8 +1,18 @@
 //! The facts about a trace that a reader needs to judge its results.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Sample;
+
+/// JavaScript and jq 1.6 keep 53 bits of a number, and print it with 17 digits. That changes a checksum by up to this much.
+const ROUNDING: u64 = 1 << 13;
+
+/// Reads a checksum, which such a program may have written with an exponent.
+fn maybe_rounded<'de, D: Deserializer<'de>>(json: D) -> Result<u64, D::Error> {
+    let number = serde_json::Number::deserialize(json)?;
+    let rounded = || format!("{:.0}", number.as_f64()?).parse().ok();
+    Ok(number.as_u64().or_else(rounded).unwrap_or(u64::MAX))
+}
 
 /// Statistics of a cache trace, which the report shows next to the results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -26,6 +36,7 @@ pub(crate) struct TraceStats {
     pub(crate) read_as: String,
     /// A checksum of the requests in their order. It does not depend on the format, nor on the names of keys if all are
     /// numbered in memory.
+    #[serde(deserialize_with = "maybe_rounded")]
     pub(crate) checksum: u64,
     /// If only a share of the keys was kept, the other statistics describe that sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +56,7 @@ impl TraceStats {
                 stats.operations,
             )
         };
-        counts(self) == counts(other) && self.checksum == other.checksum
+        counts(self) == counts(other) && self.checksum.abs_diff(other.checksum) <= ROUNDING
     }
 
     /// A sentence that lets the user check how a file was read. `None` for a whole trace that is not from a file.

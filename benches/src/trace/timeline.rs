@@ -5,6 +5,11 @@ use anyhow::{Result, ensure};
 /// A warm-up can end at any second up to this one, and later at any minute. That keeps the timeline short.
 const EXACT_SECONDS: u32 = 3600;
 
+/// Merged logs are not quite in order, so a request may be this many seconds older than an earlier one.
+const JITTER_SECONDS: u64 = 2;
+/// One in so many requests may be older still, as when a log has slow requests at their ends.
+const STRAGGLERS_ONE_IN: u64 = 100;
+
 /// The totals of the requests before some point of a trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
@@ -24,14 +29,23 @@ pub(crate) struct Timeline {
     first_time: Option<u64>,
     /// The time of the latest request, in seconds since the first. Saturates.
     seconds: u32,
+    /// The requests that are older than [`JITTER_SECONDS`] allow, and the number of the first.
+    stragglers: u64,
+    first_straggler: Option<u64>,
 }
 
 impl Timeline {
     /// Sets the time of the next request, in seconds since any point in time.
     #[inline]
     pub(super) fn set_time(&mut self, time: u64) {
-        // Merged logs are not quite in order, but the time of a cache never runs backwards.
-        let since = time.saturating_sub(*self.first_time.get_or_insert(time));
+        let first = *self.first_time.get_or_insert(time);
+        if time.saturating_add(JITTER_SECONDS) < first.saturating_add(self.seconds.into()) {
+            self.stragglers += 1;
+            self.first_straggler.get_or_insert(self.end.requests + 1);
+        }
+
+        // The time of a cache never runs backwards.
+        let since = time.saturating_sub(first);
         if since > self.seconds.into() {
             let seconds = u32::try_from(since).unwrap_or(u32::MAX);
             let before = std::mem::replace(&mut self.seconds, seconds);
@@ -39,6 +53,19 @@ impl Timeline {
                 self.mark();
             }
         }
+    }
+
+    /// Fails if so many times run backwards that the requests are not in the order in which they were made.
+    pub(super) fn ensure_in_order(&self) -> Result<()> {
+        let requests = self.end.requests;
+        ensure!(
+            self.stragglers <= (requests / STRAGGLERS_ONE_IN).max(1),
+            "its times run backwards in {} of {requests} requests, first in request {}. Sort the requests by time, for \
+             example with `sort -s -t, -k1,1n` if that is the first of several columns with commas",
+            self.stragglers,
+            self.first_straggler.unwrap_or_default()
+        );
+        Ok(())
     }
 
     #[cold]
@@ -62,6 +89,7 @@ impl Timeline {
             self.seconds > 0,
             "has no times that can be read: give the warm-up in requests or in percent"
         );
+        self.ensure_in_order()?;
         ensure!(
             seconds <= EXACT_SECONDS || seconds.is_multiple_of(60),
             "a warm-up of more than an hour must be given in whole minutes"

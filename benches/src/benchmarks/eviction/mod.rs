@@ -25,8 +25,8 @@ use super::common::{CORES, PIPELINE, megabytes, values_beside};
 use super::miss_ratio::loaded::selection;
 use super::miss_ratio::replay::{Policy, Settings};
 use super::miss_ratio::{
-    COLUMNS, FORMAT, HEADER, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
-    need_of_traces, warm_up_of,
+    COLUMNS, FORMAT, HEADER, SEPARATOR, SKEW, TIME_UNIT, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
+    WARM_UP, need_of_traces, warm_up_of,
 };
 use crate::experiment::metrics::put_errors;
 use crate::experiment::replay;
@@ -39,7 +39,7 @@ use crate::plugins;
 use crate::record::row::ALL_MISSED;
 use crate::record::{Metric, Row, Unit, add_new, distinct};
 use crate::round::{Benchmark, Outline, Round, Trial};
-use crate::server::{Kind, Lease, System, TAKEOVER};
+use crate::server::{Counters, Kind, Lease, System, TAKEOVER};
 use crate::sweep::{self, Variant};
 use crate::trace::Trace;
 
@@ -80,6 +80,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         COLUMNS.only_without(WORKLOAD),
         SEPARATOR.only_without(WORKLOAD),
         HEADER.only_without(WORKLOAD),
+        TIME_UNIT.only_without(WORKLOAD),
         TRACE_KEYS,
         SKEW,
         TRACE_REQUESTS.only_without(WORKLOAD),
@@ -698,6 +699,7 @@ fn measure(
     let (warm_up, counted) = steps.split_at(application.warm_up);
 
     let evicted_before = evicted(client)?;
+    let counted_before = client.info_of_each("everything")?;
     let setup = Setup::of_settings(&trial.system.settings);
     let mut load = cache_load(trial, client, application);
     if let Some(db) = setup.database {
@@ -745,6 +747,8 @@ fn measure(
     );
     row.put(USED, client.used_memory()?.map(megabytes));
     row.put(THROUGHPUT, steps.len() as f64 / seconds / 1e3);
+    Counters::between(&counted_before, &client.info_of_each("everything")?)
+        .put_backends(row, steps.len() as f64);
     put_errors(row, &answered.failed);
     if answered.hits == 0 && answered.lookups > 0 {
         row.note(ALL_MISSED);

@@ -3,7 +3,8 @@
 use anyhow::{Context as _, Result};
 
 use super::{
-    COLUMNS, FORMAT, HEADER, SAMPLE, SEPARATOR, SKEW, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES,
+    COLUMNS, FORMAT, HEADER, SAMPLE, SEPARATOR, SKEW, TIME_UNIT, TRACE, TRACE_KEYS, TRACE_REQUESTS,
+    TRACES,
 };
 use crate::parameters::{rounded_down, values_of};
 use crate::round::Round;
@@ -27,6 +28,7 @@ pub(crate) fn selection(round: &Round, limit: Option<u32>) -> Result<TraceSelect
             columns: columns.context("columns")?,
             separator: scenario.get(SEPARATOR),
             has_header: scenario.get(HEADER),
+            time_unit: scenario.get(TIME_UNIT),
         },
         limit: requests.into_iter().chain(limit).min().map(u64::from),
         sample: scenario

@@ -46,9 +46,9 @@ use crate::parameters::{
 use crate::plugins;
 use crate::record::{Metric, Row, Section, Unit, distinct};
 use crate::round::{Benchmark, Round};
-use crate::server::{Kind, System};
+use crate::server::{Counters, Kind, System};
 use crate::sweep::{self, Variant};
-use crate::trace::{Format, Separator, Trace};
+use crate::trace::{Format, Separator, TimeUnit, Trace};
 
 /// The parameters that choose traces.
 pub(super) const TRACE: Parameter<&str> = Parameter::new(
@@ -77,6 +77,12 @@ pub(super) const SEPARATOR: Parameter<Option<Separator>> = Parameter::new(
     "separator",
     "",
     "what separates the columns of text files; default: detected",
+)
+.with_role(Role::Setting);
+pub(super) const TIME_UNIT: Parameter<Option<TimeUnit>> = Parameter::new(
+    "time-unit",
+    "",
+    "the unit of the times in text files; default: seconds, or that of a Unix time",
 )
 .with_role(Role::Setting);
 pub(super) const COLUMNS: Parameter<Option<&str>> = Parameter::new(
@@ -142,6 +148,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         COLUMNS,
         SEPARATOR,
         HEADER,
+        TIME_UNIT,
         TRACE_KEYS,
         SKEW,
         TRACE_REQUESTS,
@@ -459,6 +466,7 @@ fn row_of(
         row.put(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
     }
     put_cost(&mut row, trace, policy, outcome);
+    Counters::of_policy(&outcome.counters).put_backends(&mut row, trace.stats.requests as f64);
 
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
@@ -544,7 +552,15 @@ pub(super) fn need_of_traces(params: &Parameters, param: &str, _value: &str) -> 
         Only::With(TRACE.name, &["zipf", "scan", "shift"])
     } else if param == SKEW.name {
         Only::With(TRACE.name, &["zipf", "scan"])
-    } else if [FORMAT.name, COLUMNS.name, SEPARATOR.name, HEADER.name].contains(&param) {
+    } else if [
+        FORMAT.name,
+        COLUMNS.name,
+        SEPARATOR.name,
+        HEADER.name,
+        TIME_UNIT.name,
+    ]
+    .contains(&param)
+    {
         Only::Unless(TRACE.name, &BUILT_IN)
     } else {
         Only::Always

@@ -1,6 +1,7 @@
 //! Replays one trace through one policy at one cache size: reads, writes, deletes and expiry.
 
 use anyhow::{Context as _, Result, bail};
+use dovetail_seam::counters::Counters;
 use dovetail_seam::eviction::{NO_EVICTION, PolicyEntry, Scope, Touch};
 use dovetail_seam::parameters::ParameterValues;
 use rand::rngs::SmallRng;
@@ -50,7 +51,7 @@ impl Settings {
     };
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(crate) reads: u64,
     /// The size of the objects of all reads, as the trace has it.
@@ -71,6 +72,8 @@ pub(crate) struct Outcome {
     pub(crate) cached_keys: u64,
     /// The cost of the policy; `None` for those that servers do not have.
     pub(crate) cost: Option<Cost>,
+    /// What the policy itself has counted, including the warm-up.
+    pub(crate) counters: Counters,
 }
 
 /// A policy that a trace can be replayed through.
@@ -123,6 +126,7 @@ impl Policy {
                 let outcome = run(&mut policy, cache, trace, capacity, settings)?;
                 let run_ns = thread_cpu_ns().saturating_sub(began);
                 Ok(Outcome {
+                    counters: policy.counters(),
                     cost: Some(policy.cost(run_ns)),
                     ..outcome
                 })

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use anyhow::{Result, bail};
 use dovetail_backends::sys::alloc::Account;
+use dovetail_seam::counters::Counters;
 use dovetail_seam::eviction::{
     Candidate, Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings,
 };
@@ -119,6 +120,12 @@ impl Served {
     /// The current memory of the policy, in bytes. Its account must be active.
     fn bytes(&self) -> u64 {
         self.account.used().saturating_sub(self.base) as u64
+    }
+
+    pub(super) fn counters(&self) -> Counters {
+        let mut counters = Counters::default();
+        self.policy.report_counters(&mut counters);
+        counters
     }
 
     pub(super) fn cost(mut self, run_ns: u64) -> Cost {

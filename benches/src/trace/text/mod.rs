@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::excerpt::{Excerpt, Table};
 use self::production::Layout;
 pub(crate) use self::separator::Separator;
+use super::TimeUnit;
 use super::builder::Builder;
 use super::numbers::{ensure_not_rounded, whole};
 use super::rows::{Rows, Text, unquoted};
@@ -75,6 +76,7 @@ pub(crate) struct TextOptions {
     pub(crate) separator: Option<Separator>,
     /// Whether a header stands above the requests.
     pub(crate) has_header: Option<bool>,
+    pub(crate) time_unit: Option<TimeUnit>,
 }
 
 /// What the name of a file, or the user, says about its lines.
@@ -111,7 +113,7 @@ pub(super) fn read(
 
     if let Some(separator) = separator
         && options.columns.is_none()
-        && let Some(layout) = Layout::of(&table, has_operations, dialect)?
+        && let Some(layout) = Layout::of(&table, has_operations, dialect, options.time_unit)?
     {
         let mut key = Vec::new();
         each_request(text.rows(separator.byte), &table, all, |row, all| {
@@ -120,6 +122,10 @@ pub(super) fn read(
         return Ok(layout.description(&table, separator));
     }
 
+    ensure!(
+        options.time_unit.is_none(),
+        "time-unit= applies only to the formats of Twitter and Meta, because no other times are read"
+    );
     let columns = columns_of(&table, options.columns, has_operations)?;
     match separator {
         Some(separator) => each_request(text.rows(separator.byte), &table, all, |row, all| {

@@ -8,14 +8,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::excerpt::{Row, Table};
 use super::{Dialect, Separator, ensure_width};
-use crate::trace::Op;
 use crate::trace::builder::{Builder, Record};
 use crate::trace::numbers::{Clock, decimal, ensure_not_rounded, whole};
 use crate::trace::rows::Rows;
+use crate::trace::{Op, TimeUnit};
 
 pub(super) const TWITTER_COLUMNS: &str = "time,key,key size,value size,client,operation,TTL";
 /// The index of the operation among [`TWITTER_COLUMNS`].
 const TWITTER_OP: usize = 5;
+
+/// The names of the column of times in the published traces, which count seconds.
+const TIME_NAMES: [&str; 3] = ["optime", "time", "timestamp"];
 
 /// The operations by their names. The most frequent come first.
 const OPERATIONS: [(&str, Op); 13] = [
@@ -51,8 +54,7 @@ struct Positions {
 impl Positions {
     /// Finds the columns by their names. Meta's differ from year to year.
     fn named(names: &[String]) -> Option<Self> {
-        let plain = |name: &String| name.to_ascii_lowercase().replace([' ', '_', '.', '-'], "");
-        let names: Vec<_> = names.iter().map(plain).collect();
+        let names: Vec<_> = names.iter().map(|name| plain(name)).collect();
         let column = |known: &[&str]| names.iter().position(|name| known.contains(&&**name));
 
         let count = column(&["opcount"]);
@@ -65,7 +67,7 @@ impl Positions {
                 &["valuesize"]
             })?,
             key_size: column(&["keysize"]),
-            time: column(&["optime", "time", "timestamp"]),
+            time: column(&TIME_NAMES),
             ttl: column(&["ttl"]),
             count,
             width: names.len(),
@@ -82,17 +84,7 @@ impl Positions {
         let after_op = |row: &Row| Some(row.cells.len() - operation_column(row)?);
         let width = op + table.rows.iter().find_map(after_op)?;
 
-        // Programs call columns without names V1, X1, Column1 or 0.
-        let is_placeholder =
-            |name: &String| name.is_empty() || name.ends_with(|last: char| last.is_ascii_digit());
-        // The second cell would be taken for the beginning of a key with a comma.
-        let may_be_shifted = |row: &Row| {
-            row.cells.len() > width && decimal(row.cell(first + 1).as_bytes()).is_some()
-        };
-        let is_clear =
-            table.names.iter().all(is_placeholder) && !table.rows.iter().all(may_be_shifted);
-
-        (is_clear || is_promised).then_some(Self {
+        let positions = Self {
             time: Some(first),
             key: first + 1,
             key_size: Some(first + 2),
@@ -101,8 +93,28 @@ impl Positions {
             ttl: Some(op + 1),
             count: None,
             width,
-        })
+        };
+        let is_clear =
+            table.names.iter().all(|name| is_placeholder(name)) && !positions.may_be_shifted(table);
+        (is_clear || is_promised).then_some(positions)
     }
+
+    /// Whether the cell after the time is a number that would be taken for the beginning of a key with a comma.
+    fn may_be_shifted(self, table: &Table) -> bool {
+        let is_shifted = |row: &Row| {
+            row.cells.len() > self.width && decimal(row.cell(self.key).as_bytes()).is_some()
+        };
+        self.time.is_some_and(|time| time + 1 == self.key) && table.rows.iter().all(is_shifted)
+    }
+}
+
+fn plain(name: &str) -> String {
+    name.to_ascii_lowercase().replace([' ', '_', '.', '-'], "")
+}
+
+/// Programs call columns without names V1, X1, Column1 or 0.
+fn is_placeholder(name: &str) -> bool {
+    name.is_empty() || name.ends_with(|last: char| last.is_ascii_digit())
 }
 
 /// The index of the operation, if the row ends like one of Twitter's.
@@ -126,6 +138,7 @@ impl Layout {
         table: &Table,
         has_operations: bool,
         dialect: Dialect,
+        unit: Option<TimeUnit>,
     ) -> Result<Option<Self>> {
         ensure!(
             Positions::named(&table.rows[0].cells).is_none(),
@@ -142,7 +155,21 @@ impl Layout {
         if let Some(column) = columns.time {
             times.extend(table.rows.iter().map(|row| row.cell(column).as_bytes()));
         }
-        let clock = Clock::of(&times);
+        let clock = Clock::of(&times, unit);
+        if let Some(column) = columns.time {
+            let name = table.names.get(column).map_or("", String::as_str);
+            ensure!(
+                clock.is_certain
+                    || is_placeholder(name)
+                    || TIME_NAMES.contains(&plain(name).as_str()),
+                "the column '{name}' may not count seconds: name its unit with time-unit=s, ms, us or ns"
+            );
+            ensure!(
+                !columns.may_be_shifted(table),
+                "each line has a number too many after its time, as with decimal commas: write the seconds with a decimal \
+                 point, or put keys that have a comma in quotes"
+            );
+        }
         Ok(Some(Self { columns, clock }))
     }
 

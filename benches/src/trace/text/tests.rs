@@ -9,7 +9,7 @@ use crate::parameters::Choice as _;
 use crate::trace::Trace;
 use crate::trace::rows::saved_somehow;
 
-/// `given` has values of the parameters `columns`, `separator`, `header` and `format`.
+/// `given` has values of the parameters `columns`, `separator`, `header`, `time-unit` and `format`.
 fn parsed(file: impl AsRef<[u8]>, given: &str) -> Result<Trace> {
     let (mut dialect, mut options) = (Dialect::Any, TextOptions::default());
     for word in given.split_whitespace() {
@@ -19,6 +19,7 @@ fn parsed(file: impl AsRef<[u8]>, given: &str) -> Result<Trace> {
             _ if let Some(separator) = Separator::named(word) => {
                 options.separator = Some(separator)
             }
+            _ if let Some(unit) = TimeUnit::named(word) => options.time_unit = Some(unit),
             _ => options.columns = Some(word.parse()?),
         }
     }
@@ -468,7 +469,7 @@ fn columns_without_names_are_read_as_r_and_pandas_label_them() {
         ("0,1,2,3,4,5,6", "", ""),
         (",0,1,2,3,4,5,6", "3,", ""),
         ("\"\",V1,V2,V3,V4,V5,V6,V7", "\"3\",", ""),
-        ("when,what,a,b,who,verb,life", "", "twitter"),
+        ("when,what,a,b,who,verb,life", "", "twitter s"),
     ] {
         let text = format!("{header}\n{prefix}{}", rows.join(&format!("\n{prefix}")));
         assert_eq!(
@@ -477,4 +478,43 @@ fn columns_without_names_are_read_as_r_and_pandas_label_them() {
             "{header}"
         );
     }
+}
+
+/// Twitter's lines for these times.
+fn log_at(times: impl Iterator<Item = impl std::fmt::Display>) -> String {
+    let line = |(number, time)| format!("{time},page:{},10,100,0,get,0\n", number % 7);
+    times.enumerate().map(line).collect()
+}
+
+#[test]
+fn times_that_run_backwards_are_refused_unless_they_only_jitter_or_straggle() {
+    let jittering = (0..600).map(|at| at + 2 * (at % 2));
+    let straggling = (0..600).map(|at| if at % 150 == 149 { at - 90 } else { at });
+    for log in [log_at(jittering), log_at(straggling)] {
+        parsed(log, "").unwrap();
+    }
+
+    let joined = log_at((0..300).chain(0..300));
+    let reversed = log_at((0..600).rev());
+    for (log, first) in [(joined, 301), (reversed, 4)] {
+        let error = format!("{:#}", parsed(log, "").unwrap_err());
+        assert!(
+            error.contains(&format!("first in request {first}. Sort")),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn doubt_about_times_is_settled_by_their_unit_and_not_by_the_format() {
+    let head = "time_ms,key,key_size,value_size,client,operation,ttl\n";
+    let millis = head.to_owned() + &log_at((0..50).map(|at| at * 1000));
+    let error = format!("{:#}", parsed(&millis, "twitter").unwrap_err());
+    assert!(error.contains("time-unit="), "{error}");
+    let operations = parsed(&millis, "twitter ms").unwrap().stats.operations;
+    assert_eq!(operations.unwrap().seconds, 49);
+
+    let commas = log_at((0..50).map(|at| format!("{at},250")));
+    let error = format!("{:#}", parsed(commas, "twitter").unwrap_err());
+    assert!(error.contains("decimal commas"), "{error}");
 }
