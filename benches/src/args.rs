@@ -9,6 +9,7 @@ use crate::advise::AdviseArgs;
 use crate::advise::recorder::RecordArgs;
 use crate::compare::suite::BUILT_IN;
 use crate::notes::NOTES;
+use crate::report::style::Style;
 use crate::server::Programs;
 use crate::{benchmarks, list};
 
@@ -78,7 +79,7 @@ fn with_parameters(command: Command) -> Command {
 pub(crate) enum Task {
     /// Record the keys and the traffic of a running Redis, Valkey or Dovetail, for workload=FILE
     Record(Box<RecordArgs>),
-    /// Run several benchmarks for one report, or show and join the results of earlier runs
+    /// Run several benchmarks for one report, or show, join and compare the results of earlier runs
     Compare(Box<CompareArgs>),
     /// Watch a running Redis, Valkey or Dovetail, and predict how many values must be recomputed with other memory limits and eviction policies
     Advise(Box<AdviseArgs>),
@@ -134,7 +135,7 @@ pub(crate) enum Task {
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
     /// Benchmarks or suites with their parameters, such as `requests latency workload=get,set`. You can also name files
-    /// written by --json, whose results are included if they are comparable
+    /// written by --json. Their results are joined, or compared if they come from different builds
     #[arg(value_name = "NAME=VALUES")]
     pub(crate) params: Vec<String>,
     /// The servers.
@@ -167,15 +168,18 @@ pub(crate) struct CompareArgs {
     /// Also show how certain each difference is, for pollers, persistence, eviction and replication
     #[arg(long)]
     pub(crate) verbose: bool,
-    /// Write all measurements to this JSON file
+    /// Write all measurements to this JSON file. Those that it has already are not made again
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
     /// Write the HTML report to this file [default: NAME.html for the four comparisons and notes, otherwise compare.html]
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Also write each chart as SVG and PDF, and each table as CSV and LaTeX, into this directory
+    /// Also write all measurements as results.csv, each chart as SVG and PDF, and each table as CSV and LaTeX, into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) export: Option<PathBuf>,
+    /// The figures.
+    #[command(flatten)]
+    pub(crate) style: Style,
 }
 
 impl CompareArgs {

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::Scope;
 use dovetail_seam::parameters::{Parameter, ParameterValues, Seam, Tunable};
 
-use crate::parameters::{Parameters, Role, number, values_of};
+use crate::parameters::{Parameters, Role, Scenario, number, values_of};
 use crate::plugins::{self, WITH_POLICY};
 use crate::record::distinct;
 use crate::round::{Benchmark, Round};
@@ -25,8 +25,8 @@ struct Setting {
     backend: &'static str,
     parameter: &'static str,
     value: String,
-    /// The text in the name of a row, such as `kin=0.1`.
-    label: String,
+    /// The name of its column: that of the parameter, which is qualified if it would be ambiguous.
+    column: String,
 }
 
 /// A policy with one value for each of its swept parameters.
@@ -49,14 +49,14 @@ impl Variant {
         }
     }
 
-    /// Each swept parameter, as `NAME=VALUE`.
-    pub(crate) fn labels(&self) -> Vec<String> {
-        Vec::from_iter(self.settings.iter().map(|setting| setting.label.clone()))
+    /// The swept parameters.
+    pub(crate) fn columns(&self) -> Scenario {
+        columns_of(&self.settings)
     }
 
     /// The name in tables, such as `2q kin=0.1`.
     pub(crate) fn name(&self) -> String {
-        [vec![self.policy.clone()], self.labels()]
+        [vec![self.policy.clone()], self.columns().into()]
             .concat()
             .join(" ")
     }
@@ -83,6 +83,11 @@ fn with_values(server: &System, settings: &[Setting]) -> System {
         words.push(format!("{backend}.{parameter}={value}"));
     }
     server.with_options([format!("--{DIRECTIVE}"), words.join(" ")])
+}
+
+fn columns_of(settings: &[Setting]) -> Scenario {
+    let pair = |setting: &Setting| (setting.column.clone(), setting.value.clone());
+    Scenario(settings.iter().map(pair).collect())
 }
 
 fn without_scope(policy: &str) -> &str {
@@ -305,9 +310,9 @@ impl<'a> Sweep<'a> {
         let mut all = Vec::new();
         for settings in self.combinations(backends)? {
             let mut variant = with_values(server, &settings);
-            for Setting { label, .. } in settings {
-                variant.name = format!("{} {label}", variant.name);
-                variant.settings.push(label);
+            for (column, value) in columns_of(&settings).pairs() {
+                variant.name = format!("{} {column}={value}", variant.name);
+                variant.settings.push(column, value);
             }
             all.push(variant);
         }
@@ -346,7 +351,7 @@ impl<'a> Sweep<'a> {
                         backend: backend.name,
                         parameter: parameter.name,
                         value: value.clone(),
-                        label: format!("{name}={value}"),
+                        column: name.clone(),
                     });
                     all.push(settings);
                 }
@@ -464,7 +469,7 @@ mod tests {
             "peer",
         ];
         assert_eq!(names(&all), expected);
-        assert_eq!(all[2].settings, ["share=1", "hybrid.keys=2"]);
+        assert_eq!(all[2].settings.to_string(), "share=1 hybrid.keys=2");
         assert_eq!(
             all[2].directives()[DIRECTIVE],
             "hybrid.share=1 hybrid.keys=2"

@@ -109,7 +109,7 @@ def add_results(bench: Path, release: Path) -> None:
             subprocess.run(words, cwd=folder, stdout=subprocess.DEVNULL, check=True)
             (release / name).mkdir()
             for file in Path(folder).iterdir():
-                if file.suffix in (".json", ".journal", ".csv"):
+                if file.suffix in (".json", ".csv"):
                     shutil.copy(file, release / name)
 
 

@@ -37,6 +37,7 @@ fn blocks(
 
     let path = folder.path().join("record.json");
     let mut record: Value = serde_json::from_str(&fs::read_to_string(&path)?)?;
+    record["sections"][0]["other_load"] = json!([]);
     for row in record["sections"][0]["rows"]
         .as_array_mut()
         .context("no rows")?

@@ -66,9 +66,29 @@ fn stored_results_give_the_tables_that_their_release_exported() -> Result<()> {
             let mut tables = entries(&stored)?;
             tables.retain(|path| path.extension().is_some_and(|ending| ending == "csv"));
             assert!(!tables.is_empty());
+            let long = fs::read_to_string(run.folder.path().join("results.csv"))?;
+            let (lines, start) = match name {
+                "requests" => (2 * 5, "requests,requests,dovetail-poll,dovetail,get,"),
+                _ => (4, "miss-ratio,miss-ratio,lru,dovetail,zipf,10%,"),
+            };
+            assert_eq!(long.lines().count(), 1 + lines);
+            assert!(
+                long.lines()
+                    .nth(1)
+                    .is_some_and(|line| line.starts_with(start)),
+                "{long}"
+            );
             for table in tables {
                 let today = run.folder.path().join(table.strip_prefix(&stored)?);
-                assert_eq!(fs::read_to_string(today)?, fs::read_to_string(table)?);
+                let (today, then) = (fs::read_to_string(today)?, fs::read_to_string(table)?);
+                assert_eq!(today.lines().count(), then.lines().count());
+                // A table may have gained columns at its end.
+                for (new, old) in today.lines().zip(then.lines()) {
+                    assert!(
+                        format!("{new},").starts_with(&format!("{old},")),
+                        "{new}\n{old}"
+                    );
+                }
             }
         }
     }
@@ -90,34 +110,43 @@ fn stored_recording_gets_a_verdict_on_snapshots_only_with_its_largest_key() -> R
 }
 
 #[test]
-fn stored_journal_of_an_unfinished_sweep_is_not_overwritten() -> Result<()> {
+fn stored_sweep_of_another_build_is_neither_resumed_nor_lost() -> Result<()> {
     for release in releases()? {
-        let journal = fs::read_to_string(release.join("sweep/sweep.json.journal"))?;
-        let unfinished = journal.trim_end_matches("\"end\"\n");
-        let run = Run::of(SWEEP, "sweep.json.journal", unfinished)?;
-        let reason = "an unfinished sweep with another build";
-        assert!(!run.is_success && run.text.contains(reason), "{}", run.text);
+        // Only the first releases had a journal.
+        let journal =
+            fs::read_to_string(release.join("sweep/sweep.json.journal")).unwrap_or_default();
+        let run = Run::of(SWEEP, "sweep.json.journal", &journal)?;
+        assert!(run.is_success, "{}", run.text);
+
+        let (folder, stored) = (run.folder.path(), release.join("sweep/sweep.json"));
+        fs::copy(&stored, folder.join("sweep.json"))?;
+        let again = Command::new(env!("CARGO_BIN_EXE_dovetail-bench"))
+            .current_dir(folder)
+            .args(SWEEP.split(' '))
+            .output()?;
+        assert!(again.status.success(), "{again:?}");
+        assert_eq!(fs::read(folder.join("sweep.json.old"))?, fs::read(stored)?);
+        assert!(!fs::read_to_string(folder.join("sweep.json"))?.contains("sieve"));
     }
     Ok(())
 }
 
 #[test]
 fn stored_file_of_a_later_version_is_refused_by_name() -> Result<()> {
-    let json = "{\"version\":2,\"rest\":\"unknown\"}\n";
-    let recording = r#"1.000000 [0 recorder] "ECHO" "{\"version\":2}"
+    let json = "{\"version\":3,\"rest\":\"unknown\"}\n";
+    let recording = r#"1.000000 [0 recorder] "ECHO" "{\"version\":3}"
 2.000000 [0 a] "SET" "k" "v"
 "#;
     for (line, name, contents) in [
         ("compare later.json", "later.json", json),
         (SWEEP, "sweep.json", json),
-        (SWEEP, "sweep.json.journal", json),
         ("pollers workload=app.txt cores=free", "app.txt", recording),
         ("eviction workload=app.txt cores=free", "app.txt", recording),
         ("miss-ratio trace=app.txt", "app.txt", recording),
         ("advise app.txt --maxmemory 1gb", "app.txt", recording),
     ] {
         let run = Run::of(line, name, contents)?;
-        let is_named = run.text.contains(name) && run.text.contains("the file has version 2");
+        let is_named = run.text.contains(name) && run.text.contains("the file has version 3");
         assert!(!run.is_success && is_named, "{line}: {}", run.text);
     }
     Ok(())

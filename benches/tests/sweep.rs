@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use dovetail_testkit::process::TempDir;
+use dovetail_testkit::until;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-bench");
 
@@ -80,7 +80,10 @@ fn sweep_with_more_traces_than_open_files_is_summarized() {
     let csv = lab.read("paper/miss-ratio-results.csv");
     assert_eq!(csv.lines().count(), 1 + 40 * 2);
     assert!(output.contains("Read 40 of the traces as text"), "{output}");
-    assert_eq!(lab.read("compare.html").matches("<svg").count(), 1);
+    assert_eq!(
+        lab.read("compare.html").matches("on-wide\"><svg").count(),
+        1
+    );
 }
 
 #[test]
@@ -160,37 +163,28 @@ fn killed_sweep_can_be_viewed_and_resumes_without_reading_finished_traces() {
     let line = format!("{SWEEP} traces=traces --json out.json");
     let mut command = lab.command(&format!("{line} threads=1"));
     let mut sweep = command.stdout(Stdio::null()).spawn().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(120);
-    let is_saved = || {
-        let journal = lab.read("out.json.journal");
-        let replays = journal.matches("Replayed").count();
-        replays == 8 && journal.ends_with('\n') && !lab.read("out.json").is_empty()
-    };
-    while !is_saved() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    let has_first_trace =
+        || Ok((lab.read("out.json").matches("\"round\":").count() == 8).then_some(()));
+    let saved = until("the first trace is saved", has_first_trace);
+    let second_job = lab.run(&line);
     sweep.kill().unwrap();
     sweep.wait().unwrap();
+    saved.unwrap();
+    assert!(
+        second_job
+            .unwrap_err()
+            .contains("another process is writing")
+    );
 
     let partial = lab.run("compare out.json").unwrap();
     assert!(
         partial.contains("INCOMPLETE: the sweep has not finished"),
         "{partial}"
     );
-    let error = lab.run(&format!("{line} --seed 2")).unwrap_err();
-    assert!(
-        error.contains("an unfinished sweep with another command"),
-        "{error}"
-    );
-
     fs::remove_file(&pipe).unwrap();
     lab.write_trace("traces/1.txt", 1);
     let output = lab.run(&line).unwrap();
     let (progress, report) = output.split_once("Servers:").unwrap();
-    assert!(
-        progress.contains("Resuming: 1 of 2 traces are finished"),
-        "{progress}"
-    );
     assert!(
         progress.contains("Read 1 as") && !progress.contains("Read 0 as"),
         "{progress}"
@@ -199,23 +193,17 @@ fn killed_sweep_can_be_viewed_and_resumes_without_reading_finished_traces() {
 }
 
 #[test]
-fn sweep_that_is_split_cut_and_resumed_exports_the_same_table_as_one_run() {
+fn sweep_that_is_split_and_extended_exports_the_same_table_as_one_run() {
     let lab = Lab::with_traces(4);
     let job = |shard| format!("{SWEEP} traces=traces shard={shard}/2 --json {shard}.json");
+    lab.run(
+        &job(1)
+            .replace("lru,sieve", "sieve")
+            .replace("rounds 2", "rounds 1"),
+    )
+    .unwrap();
     lab.run(&job(1)).unwrap();
     lab.run(&job(2)).unwrap();
-
-    // The cut is in the middle of a trace, and of a line.
-    let journal = lab.read("1.json.journal");
-    let kept = &journal[..journal.len() * 3 / 4];
-    lab.write("1.json.journal", kept);
-    lab.run(&job(1)).unwrap();
-    let resumed = lab.read("1.json.journal");
-    assert!(resumed.starts_with(kept.rsplit_once('\n').unwrap().0));
-    assert_eq!(
-        resumed.matches("Replayed").count(),
-        journal.matches("Replayed").count()
-    );
 
     let whole = lab.export(&format!("{SWEEP} traces=traces threads=1")).1;
     assert_eq!(whole.lines().count(), 1 + 4 * 4);
@@ -232,7 +220,10 @@ fn changed_trace_is_replayed_again() {
     lab.write_trace("traces/1.txt", 7);
 
     let (output, csv) = lab.export(&line);
-    assert!(output.contains("The file of 1 has changed"), "{output}");
+    assert!(
+        output.contains("Read 1 as") && lab.read("out.json.old").contains("\"requests\":301"),
+        "{output}"
+    );
     assert_eq!(csv, lab.export(&format!("{SWEEP} traces=traces")).1);
 }
 

@@ -47,13 +47,12 @@ def measure(bench: Path, trace: Path) -> tuple[float, int]:
     results = trace.with_name("results.json")
     replay = ["miss-ratio", f"trace={trace}", "policy=fifo", "cache=10%", "baselines=none", "--rounds=1"]
     before = cpu_seconds_of_children()
+    # With earlier results, the trace would not be read again.
+    results.unlink(missing_ok=True)
     subprocess.run([bench, *replay, "--json", results], cwd=trace.parent, check=True, capture_output=True)
     seconds = cpu_seconds_of_children() - before
 
     checksum = json.loads(results.read_text())["sections"][0]["traces"][0]["checksum"]
-    # With its journal, the next run would resume this one.
-    for file in trace.parent.glob("results.json*"):
-        file.unlink()
     return seconds, checksum
 
 

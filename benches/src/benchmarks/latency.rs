@@ -1,7 +1,9 @@
 //! Latency against offered load: the experiment in an open loop, without coordinated omission.
 //!
 //! The first round probes the peak throughput of each system, and derives one ladder of rates for each workload. All
-//! systems and all rounds then get these rates.
+//! systems and all rounds then get these rates, also in a sweep that is resumed.
+
+use std::collections::HashMap;
 
 use anyhow::Result;
 
@@ -51,50 +53,61 @@ const PROBE: Pace = Pace::Closed(Limit::Time(WARM_UP.saturating_mul(3)));
 
 fn round(round: &mut Round) -> Result<()> {
     ack::split_systems(round)?;
-    if round.plan.is_none() {
-        round.plan = Some(plan(round)?);
+    let mut scenarios = fitted(&round.scenarios());
+    if scenarios.iter().any(lacks_rate) {
+        // Each job would find other rates, so one job measures all rates and all rounds of a scenario.
+        round.take_share(&mut scenarios, |scenario| (scenario.to_string(), 1));
+        choose_rates(round, &scenarios)?;
     }
+
+    let chosen = &round.notebook.section().chosen;
+    let with_rates = |scenario: Scenario| {
+        if lacks_rate(&scenario) {
+            rungs_of(&scenario, chosen)
+        } else {
+            vec![scenario]
+        }
+    };
+    round.plan = Some(scenarios.into_iter().flat_map(with_rates).collect());
     measure_round(round)
 }
 
-/// The scenarios of all rounds. Those that have no rate yet get a ladder of rates.
-fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
-    let scenarios = fitted(&round.scenarios());
-    let lacks_rate = |scenario: &Scenario| !scenario.has(RATE) && !scenario.has(SPEED);
-    round.plan = Some(
-        scenarios
-            .iter()
-            .filter(|one| lacks_rate(one))
-            .cloned()
-            .collect(),
-    );
+fn lacks_rate(scenario: &Scenario) -> bool {
+    !scenario.has(RATE) && !scenario.has(SPEED)
+}
 
-    let mut peaks = Vec::new();
+/// Those of the `chosen` scenarios that add a rate to `scenario`.
+fn rungs_of(scenario: &Scenario, chosen: &[Scenario]) -> Vec<Scenario> {
+    let is_rung = |rung: &&Scenario| rung.only(|param| param != RATE.name) == *scenario;
+    chosen.iter().filter(is_rung).cloned().collect()
+}
+
+/// Chooses a ladder of rates for each scenario that has none yet.
+fn choose_rates(round: &mut Round, scenarios: &[Scenario]) -> Result<()> {
+    let chosen = &round.notebook.section().chosen;
+    let mut unprobed = scenarios.to_vec();
+    unprobed.retain(|scenario| lacks_rate(scenario) && rungs_of(scenario, chosen).is_empty());
+    round.plan = Some(unprobed.clone());
+
+    let mut peaks: HashMap<Scenario, Vec<f64>> = HashMap::new();
     round.measure_prepared(&mut Experiment::prepare, &mut |trial, experiment, _| {
         if let Some(experiment) = experiment {
-            peaks.push((trial.scenario.clone(), experiment.watched(peak)?));
+            peaks
+                .entry(trial.scenario.clone())
+                .or_default()
+                .push(experiment.watched(peak)?);
         }
         Ok(())
     })?;
 
-    let mut plan = Vec::new();
-    for scenario in scenarios {
-        if !lacks_rate(&scenario) {
-            plan.push(scenario);
-            continue;
-        }
-        let own_peaks: Vec<_> = peaks
-            .iter()
-            .filter(|peak| peak.0 == scenario)
-            .map(|peak| peak.1)
-            .collect();
-        for rate in ladder(&own_peaks)? {
+    for scenario in unprobed {
+        for rate in ladder(&peaks.remove(&scenario).unwrap_or_default())? {
             let mut rung = scenario.clone();
             rung.0.insert(1, (RATE.name.to_owned(), rate));
-            plan.push(rung);
+            round.notebook.section().chosen.push(rung);
         }
     }
-    Ok(plan)
+    Ok(())
 }
 
 fn peak(experiment: &mut Experiment) -> Result<f64> {

@@ -7,6 +7,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::Job;
 use crate::args::CompareArgs;
+use crate::record::join::MACHINE;
 
 use crate::measure::COUNTER;
 use crate::parameters::{Only, Parameters, Scenario, parse_parameters, values_of};
@@ -109,8 +110,18 @@ pub(crate) fn used_part(section: &Section, scenario: &Scenario) -> Scenario {
     params.extend(pairs.map(|(param, value)| (param, vec![value])));
     scenario.only(|param| {
         let value = scenario.given(param).unwrap_or_default();
-        need_among(section.facts(), &params, param, value).is_none()
+        param != MACHINE && need_among(section.facts(), &params, param, value).is_none()
     })
+}
+
+/// The scenario without the parameters that have had no effect on it, for tables of results.
+pub(crate) fn used_columns(section: &Section, scenario: &Scenario) -> Scenario {
+    // Which parameters a simulation uses depends on the policy of each row.
+    if section.is_sweep() {
+        return scenario.clone();
+    }
+    let used = used_part(section, scenario);
+    scenario.only(|param| param == MACHINE || used.given(param).is_some())
 }
 
 /// What the other parameters lack for `param=value` to have an effect; `None` if it has one.
@@ -165,7 +176,7 @@ impl Job {
 
     fn measures(&self, peer: &System) -> bool {
         let is_its_variant =
-            |system: &System| system.name.starts_with(&peer.name) && system.command == peer.command;
+            |system: &System| system.server == peer.name && system.command == peer.command;
         self.servers().iter().any(is_its_variant) && (self.invocation.benchmark.suits)(peer)
     }
 
@@ -282,7 +293,7 @@ mod tests {
 
     #[test]
     fn each_option_is_refused_with_recorded_results_or_writes_them() {
-        let always_effective = "suite json html export verbose";
+        let always_effective = "suite json html export verbose x y lines panels label";
         let needing_remote = "flushall cacert cert key skip-hostname-check";
         let command = CompareArgs::augment_args(clap::Command::new("compare"));
         for name in command.get_arguments().filter_map(clap::Arg::get_long) {

@@ -7,7 +7,7 @@ use super::suite::{self, Invocation};
 use crate::args::CompareArgs;
 use crate::notes::{self, Lesson, Peers, Sizing, perform_all};
 use crate::parameters::{Parameters, parse_parameters, values_of};
-use crate::record::{Record, Section, Transcript};
+use crate::record::{Notebook, Record, Section, Transcript};
 use crate::report::print_text;
 use crate::server::System;
 use crate::server::variants::SERVER;
@@ -56,13 +56,13 @@ fn needed_keys(
 ) -> Result<Option<String>> {
     let case = parse_parameters(sizing.case.split(' '))?;
     let invocation = suite::invocations(vec![suite::entry(lesson.command)], &case)?.remove(0);
-    let mut record = Record {
+    let mut notebook = Notebook::new(Record {
         sections: vec![Section::default()],
         ..Record::default()
-    };
-    let ended = Job::new(args, invocation, servers)?.run_round(args, 0, None, &mut record, 0)?;
+    });
+    let ended = Job::new(args, invocation, servers)?.run_round(args, 0, None, &mut notebook)?;
 
-    let row = ended.ok().and(record.sections[0].rows.first());
+    let row = ended.ok().and(notebook.section().rows.first());
     Ok(row.and_then(|row| {
         let measured = row.get(sizing.metric)?;
         sizing.keys_for(row.scenario.number(KEYS)?, measured)

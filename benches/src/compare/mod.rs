@@ -3,10 +3,10 @@
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
 pub(crate) mod effect;
+mod inputs;
 pub(crate) mod interrupt;
 mod lessons;
 mod limits;
-mod privacy;
 pub(crate) mod progress;
 pub(crate) mod suite;
 
@@ -24,12 +24,13 @@ use self::suite::Invocation;
 use crate::args::CompareArgs;
 
 use crate::escape::shell_line;
-use crate::measure::{CpuTimes, Machine, Process};
+use crate::measure::{Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, texts_of, values_of};
-use crate::record::journal::Output;
-use crate::record::{Record, Row, Section};
+use crate::plugins;
+use crate::record::join::THIS_PROGRAM;
+use crate::record::{Notebook, Record, Run, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
-use crate::round::{Outline, Round};
+use crate::round::{Outline, Round, Work};
 use crate::server::variants::{self, SERVER};
 use crate::server::{Cores, Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
 use crate::version;
@@ -42,8 +43,6 @@ struct Job {
     pinning: Pinning,
     /// The pairs of a load and a system name whose measurement has failed.
     failed: Vec<(Scenario, String)>,
-    /// The scenarios, if the benchmark has chosen them in its first round.
-    plan: Option<Vec<Scenario>>,
     /// The files from which the servers of all rounds start.
     originals: Originals,
     /// Set once a round has failed as a whole or had no results. The benchmark then runs no more rounds.
@@ -57,36 +56,30 @@ struct Job {
 pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let texts = args.params.iter().map(String::as_str);
     let (files, texts): (Vec<&str>, Vec<&str>) =
-        texts.partition(|text| text.ends_with(".json") && !text.contains('='));
+        texts.partition(|text| text.trim_suffix(".old").ends_with(".json") && !text.contains('='));
     if let Some(path) = args.json.as_deref().filter(|path| path.is_file()) {
         // A file that cannot be read may still be replaced.
         let earlier = fs::read(path).unwrap_or_default();
-        version::ensure_known(&earlier).with_context(|| path.display().to_string())?;
+        version::of_results(&earlier).with_context(|| path.display().to_string())?;
     }
     if let Some(folder) = &args.export {
         fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     }
 
-    let mut recorded = Vec::new();
+    let mut parts = Vec::new();
     for file in files {
-        recorded.push((file, Record::read_from(Path::new(file))?));
+        parts.push((file.to_owned(), Record::read_from(Path::new(file))?));
     }
 
-    let mut record = if texts.is_empty() && args.suite.is_none() && !recorded.is_empty() {
+    let mut record = if texts.is_empty() && args.suite.is_none() && !parts.is_empty() {
         effect::check_without_measuring(args)?;
-        recorded.remove(0).1
+        Record::join(parts)?
     } else {
-        let machine = Machine::describe();
-        for &(file, ref earlier) in &recorded {
-            let compared = earlier.ensure_comparable_on(&machine);
-            compared.context(file.to_owned())?;
-        }
-        measure(args, &texts, machine)?
+        joined_with(measure(args, &texts)?, parts)?
     };
-    for (file, earlier) in recorded {
-        record.join_run(earlier).context(file.to_owned())?;
+    for section in &mut record.sections {
+        section.style.clone_from(&args.style);
     }
-    record.sections.iter_mut().for_each(Section::sort_shards);
 
     let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
     let remarks: Vec<String> = remarks.collect();
@@ -100,7 +93,10 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         remarks.join("; ")
     );
 
-    save(args, &record, Results::Final)?;
+    if let Some(path) = &args.json {
+        record.write_to(path)?;
+    }
+    write_text(&args.page(), &overview::page(&record))?;
     print_text(&overview::text(&record, args.verbose));
     print_text(&format!("written: {}", args.page().display()));
     if let Some(folder) = &args.export {
@@ -108,7 +104,28 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         let folder = folder.display();
         print_text(&format!("written: charts and tables in {folder}"));
     }
-    ensure_all_restored()
+    ensure_all_restored()?;
+    args.style.ensure_applies(&record)
+}
+
+/// Joins the results of this run with `earlier` ones, which are the baseline if they come from another build.
+fn joined_with(mut measured: Record, mut earlier: Vec<(String, Record)>) -> Result<Record> {
+    const THIS_RUN: &str = "this run";
+    if earlier.is_empty() {
+        return Ok(measured);
+    }
+
+    // If the command is repeated, it must not find the joined rows in the file of --json, and join them again.
+    measured
+        .sections
+        .iter_mut()
+        .for_each(|one| one.inputs.clear());
+    earlier.insert(0, (THIS_RUN.to_owned(), measured));
+    let mut all = Record::join(earlier)?;
+    for section in &mut all.sections {
+        section.builds.sort_by_key(|build| build == THIS_RUN);
+    }
+    Ok(all)
 }
 
 /// Prints a text that is no result. One of the four comparisons only logs it, so that its screen stands alone.
@@ -119,30 +136,14 @@ fn print_aside(record: &Record, text: &str) {
     }
 }
 
-/// Whether more rounds may follow the results that are saved.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Results {
-    Partial,
-    Final,
-}
-
-fn save(args: &CompareArgs, record: &Record, results: Results) -> Result<()> {
-    // A typing error must not replace the results of an earlier run.
-    if record.is_empty() {
+/// Saves what is known after a round.
+fn save_partial(args: &CompareArgs, notebook: &mut Notebook) -> Result<()> {
+    notebook.save_if_due()?;
+    // A typing error must not replace the page of an earlier run.
+    if notebook.record.is_empty() || is_device_or_pipe(&args.page()) {
         return Ok(());
     }
-
-    let json = match results {
-        Results::Partial => file_for_partial_results(args),
-        Results::Final => args.json.as_deref(),
-    };
-    if let Some(path) = json {
-        record.write_to(path)?;
-    }
-    if results == Results::Final || !is_device_or_pipe(&args.page()) {
-        write_text(&args.page(), &overview::page(record))?;
-    }
-    Ok(())
+    write_text(&args.page(), &overview::page(&notebook.record))
 }
 
 /// The file of `--json`, if it may be written before the run ends. The reader of a pipe expects one document, and is gone
@@ -177,7 +178,8 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
 }
 
 /// Measures all rounds, and writes the files after each.
-fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
+fn measure(args: &CompareArgs, texts: &[&str]) -> Result<Record> {
+    let machine = Machine::describe();
     let mut invocations = invocations(args, texts)?;
     // Finding the installed servers runs each of them.
     let servers = if invocations.iter().any(|one| one.benchmark.has_servers()) {
@@ -190,11 +192,18 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         lessons::fit_to_machine(args, invocation, &servers)?;
     }
     let sections = invocations.iter().map(|one| section(args, one)).collect();
+    let run = Run {
+        id: format!(
+            "{:x}",
+            UNIX_EPOCH.elapsed()?.as_nanos() ^ u128::from(std::process::id())
+        ),
+        machine: machine.clone(),
+    };
     let mut record = Record {
         machine,
-        runs: vec![u64::try_from(UNIX_EPOCH.elapsed()?.as_nanos())?],
-        systems: Vec::new(),
+        runs: vec![run],
         sections,
+        ..Record::default()
     };
 
     let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
@@ -210,13 +219,40 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     print_aside(&record, &overview::about(&record).join("\n"));
     for (job, section) in jobs.iter().zip(&mut record.sections) {
         section.limits = job.limits();
+        section.coverage.is_unfinished = true;
         section.transcripts = lessons::demonstrate(args, &job.invocation, &servers)?;
     }
 
-    let is_single = jobs.len() == 1;
+    let mut notebook = notebook_for(args, &jobs, record)?;
     if let [job] = &jobs[..] {
         job.announce(args, time)?;
     }
+    run_rounds(args, &mut jobs, &mut notebook, start, end)?;
+    notebook.finish()
+}
+
+/// The notebook for a `record` without results. It resumes the file of `--json`.
+fn notebook_for(args: &CompareArgs, jobs: &[Job], mut record: Record) -> Result<Notebook> {
+    let Some(path) = file_for_partial_results(args) else {
+        return Ok(Notebook::new(record));
+    };
+    for (job, section) in jobs.iter().zip(&mut record.sections) {
+        section.inputs = job.common_inputs(args, &record.machine);
+    }
+    let mut notebook = Notebook::new(record);
+    notebook.resume(path)?;
+    Ok(notebook)
+}
+
+/// Runs the jobs in turns, until they have all their rounds, or until the `end` of the time.
+fn run_rounds(
+    args: &CompareArgs,
+    jobs: &mut [Job],
+    notebook: &mut Notebook,
+    start: Instant,
+    end: Option<Instant>,
+) -> Result<()> {
+    let is_single = jobs.len() == 1;
 
     // The highest ratio so far of the actual time of a round to its expected time.
     let mut slowness = 1.0_f64;
@@ -225,10 +261,11 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         for index in 0..jobs.len() {
             let outlook = match end {
                 Some(end) => Outlook::Until(end),
-                None => remaining_rounds(args, &jobs, &record, index),
+                None => remaining_rounds(args, jobs, &notebook.record, index),
             };
             let job = &mut jobs[index];
-            let section = &record.sections[index];
+            notebook.current = index;
+            let section = notebook.section();
             let expected = job.expected_seconds();
             let rounds = job.rounds(args);
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
@@ -254,14 +291,14 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let needs_deadline = number == 0 && expected.is_none();
             let deadline = if needs_deadline { end } else { None };
-            let ended = job.run_round(args, number, deadline, &mut record, index)?;
+            let ended = job.run_round(args, number, deadline, notebook)?;
             drop(progress);
 
-            let took = record.sections[index].seconds;
+            let took = notebook.section().seconds;
             slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
             // The final results follow at once, and writing a large sweep takes a while.
-            if !(is_single && end.is_none() && record.sections[index].is_large_sweep()) {
-                save(args, &record, Results::Partial)?;
+            if !(is_single && end.is_none() && notebook.section().is_large_sweep()) {
+                save_partial(args, notebook)?;
             }
             if is_single {
                 ended?;
@@ -275,7 +312,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             break;
         }
     }
-    Ok(record)
+    Ok(())
 }
 
 /// The rounds that remain when the job at index `next` is about to run. Each is expected to take as long as its job's
@@ -336,6 +373,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
         benchmark: benchmark.name.to_owned(),
         compared: invocation.compared_parameters(),
         options,
+        default_poller: plugins::default_poller().to_owned(),
         ..Section::default()
     }
 }
@@ -364,7 +402,7 @@ impl Job {
             invocation,
             systems,
             failed: Vec::new(),
-            plan: None,
+
             originals: Originals::default(),
             has_ended: false,
         })
@@ -428,8 +466,8 @@ impl Job {
         }
         let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
         let own = Testbed::default();
-        own.note_version("dovetail-bench", version, Some(Process::current()));
-        for system in own.into_versions() {
+        own.note_version(THIS_PROGRAM, version, Some(Process::current()));
+        for system in own.versions() {
             record.add_system(system)?;
         }
         Ok(vec![System::new(
@@ -439,112 +477,67 @@ impl Job {
         )])
     }
 
-    /// Measures one round, and adds its results to a section of the record. The inner `Result` is an error if the
-    /// benchmark itself has failed.
+    /// Measures one round, and adds its results to the current section of the notebook. The inner `Result` is an error if
+    /// the benchmark itself has failed.
     fn run_round(
         &mut self,
         args: &CompareArgs,
         number: u32,
         deadline: Option<Instant>,
-        record: &mut Record,
-        section: usize,
+        notebook: &mut Notebook,
     ) -> Result<Result<()>> {
-        let benchmark = self.invocation.benchmark;
-        let systems = self.systems_of_round(record)?;
-
-        let rounds = self.rounds_at_once(args);
-        let json = file_for_partial_results(args).filter(|_| self.is_whole_sweep(args));
-        let output = json.map(|json| Output {
-            json: json.to_owned(),
-            record: record.clone(),
-            section,
-        });
-        let mut round = Round {
-            benchmark,
-            params: self.invocation.params.clone(),
-            systems,
-            testbed: self.testbed(args),
-            number,
-            rounds,
-            output,
-            seed: args.seed,
-            deadline,
-            failed: std::mem::take(&mut self.failed),
-            plan: self.plan.take(),
-            results: Section::default(),
-        };
-        let remarks = self.systems.iter().flat_map(|one| one.remarks.clone());
-        round.results.remarks.extend(remarks);
+        let Invocation {
+            benchmark, params, ..
+        } = &self.invocation;
+        let systems = self.systems_of_round(&mut notebook.record)?;
+        let mut round = Round::new(benchmark, params.clone(), std::mem::take(notebook))?;
+        round.systems = systems;
+        round.testbed = self.testbed(args);
+        (round.number, round.rounds) = (number, self.rounds_at_once(args));
+        (round.seed, round.deadline) = (args.seed, deadline);
+        round.failed = std::mem::take(&mut self.failed);
+        round.results.remarks = self
+            .systems
+            .iter()
+            .flat_map(|one| one.remarks.clone())
+            .collect();
+        if number == 0 && file_for_partial_results(args).is_some() {
+            inputs::note(&mut round);
+        }
 
         let begin = Instant::now();
-        let cpu_before = CpuTimes::now();
-        let measure = || (benchmark.measure)(&mut round);
-        let ended = self.pinning.on_client_core(measure)?;
-        if let (Some(before), Some(after)) = (cpu_before, CpuTimes::now()) {
-            let load = after.other_percent_since(before);
-            round
-                .results
-                .other_load
-                .extend((0..rounds).filter_map(|_| load));
-        }
-
-        // Rounds are compared in pairs, so a part of one counts only if there is nothing else.
+        let mut ended = self
+            .pinning
+            .on_client_core(|| (benchmark.measure)(&mut round))?;
         if interrupt::has_arrived() {
-            let rounds = match number {
-                0 => "in the first round".to_owned(),
-                done => format!("after {done} of {} rounds", self.rounds(args).max(done + 1)),
-            };
-            let limits = &mut record.sections[section].limits;
-            limits.push(format!("The run was interrupted {rounds}."));
-            if number > 0 || ended.is_err() {
-                return Ok(Ok(()));
-            }
+            ended = Ok(());
+        }
+        round
+            .results
+            .remarks
+            .extend(ended.as_ref().err().map(|error| format!("{error:#}")));
+        round.commit()?;
+        round.notebook.sort();
+
+        let section = round.notebook.section();
+        section.runs = number + round.rounds;
+        if round.work != Work::DoneElsewhere {
+            section.seconds = begin.elapsed().as_secs_f64();
+        }
+        if interrupt::has_arrived() {
+            section.runs = number.max(1);
+            section.limits.push(match number {
+                0 => "The run was interrupted in the first round.".to_owned(),
+                done => format!(
+                    "The run was interrupted after {done} of {} rounds.",
+                    self.rounds(args).max(done + 1)
+                ),
+            });
         }
 
-        let error = ended.as_ref().err().map(|error| format!("{error:#}"));
-        round.results.remarks.extend(error);
-        let reasons = round
-            .results
-            .failures
-            .iter_mut()
-            .flat_map(|row| &mut row.invalid);
-        for remark in round.results.remarks.iter_mut().chain(reasons) {
-            *remark = benchmark.public_remark(&round.params, std::mem::take(remark));
-        }
-        for row in round
-            .results
-            .rows
-            .iter_mut()
-            .chain(&mut round.results.failures)
-        {
-            row.scenario = benchmark.public_scenario(&row.scenario);
-        }
-        self.has_ended = ended.is_err() || round.results.rows.is_empty();
+        self.has_ended = ended.is_err() || round.work == Work::Nothing;
         self.failed = round.failed;
-        self.plan = round.plan;
-        if let Some(output) = round.output {
-            record.runs = output.record.runs;
-        }
-
-        let section = &mut record.sections[section];
-        section.seconds = begin.elapsed().as_secs_f64();
-        round.results.runs = rounds;
-        round.results.settings = round.testbed.settings();
-        section.add_measured(round.results);
-
-        // The rounds that went well would be a biased sample.
-        let has_failed = |row: &&mut Row| {
-            self.failed.iter().any(|(scenario, system)| {
-                *system == row.system && benchmark.public_scenario(scenario) == row.scenario
-            })
-        };
-        for row in section.rows.iter_mut().filter(has_failed) {
-            row.invalidate("a round has failed");
-        }
-
-        for system in round.testbed.into_versions() {
-            record.add_system(system)?;
-        }
+        *notebook = round.notebook;
         Ok(ended)
     }
 }

@@ -15,9 +15,9 @@ use crate::report::canvas::{
 };
 use crate::report::chart::{micros, plain};
 use crate::report::comparison::{Comparison, comparison_by};
-use crate::report::look::{self, Look};
+use crate::report::look::{self, Look, Subject};
 
-/// The name of each line, and how the name of its system begins. Of Dovetail's variants, the first one is shown.
+/// The name of each line, and how the version of its server begins. Of Dovetail's variants, the first one is shown.
 const SERVERS: [(&str, &str); 3] = [
     ("Dovetail", "dovetail"),
     ("Redis 8.8", "redis-8.8"),
@@ -44,10 +44,12 @@ struct Line {
 }
 
 impl Line {
-    /// The line of the first system whose name begins with `prefix`. `None` if a result is missing or invalid.
+    /// The line of the first system whose server begins with `prefix`. `None` if a result is missing or invalid.
     fn of(comparison: &Comparison, prefix: &str) -> Option<Self> {
-        let mut systems = comparison.system_names().into_iter();
-        let system = systems.find(|system| system.starts_with(prefix))?;
+        let first = comparison
+            .all_scores()
+            .find(|score| score.server().starts_with(prefix))?;
+        let system = &first.system;
 
         let mut points = Vec::new();
         let mut saturated_from = 0;
@@ -61,14 +63,14 @@ impl Line {
             }
         }
 
-        let label = look::label(system);
+        let label = look::server_label(first.server());
         Some(Self {
-            name: match label.split_once(", ") {
-                Some((server, backend)) => format!("{server} ({backend})"),
+            name: match first.columns.given("poller") {
+                Some(poller) => format!("{label} ({poller})"),
                 None => label,
             },
             // Only saturation changes the dashes here, since the names tell the lines apart.
-            look: look::of_server(system)?.with_dashes(0),
+            look: Subject::of(&first.columns).server_look()?.with_dashes(0),
             points,
             saturated_from,
         })

@@ -36,7 +36,7 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "Cache request, JSON of up to 4 KB (CPU time, &micro;s)", section: "real-work", selector: "workload=cache pipeline=1", metric: real_work::CPU },
     Highlight { title: "Transaction of five writes, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=transaction pipeline=16", metric: real_work::CPU },
     Highlight { title: "One of 10,000 sorted sets, pipelined (CPU time, &micro;s)", section: "real-work", selector: "workload=feeds pipeline=16", metric: real_work::CPU },
-    Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash", metric: real_work::MEMORY },
+    Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash pipeline=1", metric: real_work::MEMORY },
     Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: metrics::CPU },
     Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: metrics::CPU },
     Highlight { title: "{rate} pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "workload=set", metric: P50 },
@@ -123,7 +123,7 @@ fn exact_scores(comparison: &Comparison, line: &Line) -> Option<Vec<Option<Score
     for (_, column) in COLUMNS {
         let is_shown = |score: &&Score| match (column, &score.kind) {
             (Column::Dovetail(poller), Kind::Dovetail(own)) => own == poller,
-            (Column::Peer(prefix), Kind::Peer) => score.system.starts_with(prefix),
+            (Column::Peer(prefix), Kind::Peer) => score.server().starts_with(prefix),
             _ => false,
         };
         if matches!(column, Column::Dovetail(_))

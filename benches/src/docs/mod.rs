@@ -199,7 +199,7 @@ fn all_tables(report: &[Published], files: &mut Texts) -> Result<String> {
         for block in blocks(section) {
             if WITH_CHARTS.contains(&(&section.name, &block.title)) {
                 for chart in &block.charts {
-                    let title = format!("{} {}", block.title, chart.title);
+                    let title = format!("{} {}", block.title, chart.name);
                     let mut chart = Chart {
                         width: WIDE,
                         height: 280.0,

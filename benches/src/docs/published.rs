@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::benchmarks::spec;
 use crate::compare::suite::{self, REPORT};
 use crate::measure::MIN_ROUNDS;
-use crate::record::{Record, Section};
+use crate::record::{Record, Section, Spare};
 use crate::report::print_text;
 
 /// The results of one section, and the conditions under which they were measured.
@@ -88,7 +88,11 @@ fn split(run: &Record) -> Result<Vec<Record>> {
             machine: run.machine.clone(),
             runs: run.runs.clone(),
             systems,
-            sections: vec![section.clone()],
+            sections: vec![Section {
+                spare: Spare::default(),
+                ..section.clone()
+            }],
+            ..Record::default()
         });
     }
     Ok(records)

@@ -49,7 +49,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     let mut html = String::new();
     let mut groups = Vec::new();
     for comparison in comparisons(&rows) {
-        for mut group in bars::groups(&comparison) {
+        for mut group in bars::groups(&comparison, &section.style()) {
             let title = match comparison.lines.len() {
                 1 => capital(&comparison.label),
                 _ => format!("{}: {}", capital(&group.title), comparison.label),
@@ -69,9 +69,9 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
         );
     }
 
-    for (title, charts) in curves::of_benchmark(&rows) {
+    for (title, charts) in curves::of_benchmark(&rows, &section.style()) {
         for mut chart in charts {
-            let file = file_name(&format!("{name} {title} {}", chart.title));
+            let file = file_name(&format!("{name} {title} {}", chart.name));
             let text = capital(&title);
             html += &format!("<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
             chart.title = text;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
 use dovetail_backends::IS_UNOPTIMIZED;
 use dovetail_backends::sys::process::{system_name, total_memory_bytes};
 use jiff::Timestamp;
@@ -80,28 +79,21 @@ impl Machine {
         format!("{name} {}", self.kernel)
     }
 
-    /// Fails if measurements on this machine and on `other` cannot be compared.
-    pub(crate) fn ensure_same(&self, other: &Self) -> Result<()> {
-        let facts = |machine: &Self| {
-            [
-                machine.cpu.clone(),
-                format!("{} cores", machine.cores),
-                format!("{:.1} GB of memory", machine.memory as f64 / 1e9),
-                machine.operating_system(),
-                format!("transparent huge pages '{}'", machine.huge_pages),
-            ]
-        };
-        for (here, there) in facts(self).into_iter().zip(facts(other)) {
-            ensure!(
-                here == there,
-                "the machine differs: {there} there, and {here} here"
-            );
-        }
-        ensure!(
-            self.is_unoptimized == other.is_unoptimized,
-            "the build differs: only one of the runs used an unoptimized dovetail-bench"
-        );
-        Ok(())
+    /// Whether timings from this machine and from `other` can be compared.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other) || self.facts() == other.facts()
+    }
+
+    /// What timings depend on.
+    pub(crate) fn facts(&self) -> (&str, usize, u64, [&str; 3]) {
+        // The kernel takes a little more or less memory for itself at each boot.
+        let memory = (self.memory + 50_000_000) / 100_000_000;
+        (
+            &self.cpu,
+            self.cores,
+            memory,
+            [&self.system, &self.kernel, &self.huge_pages],
+        )
     }
 
     /// Names the code that measured, such as "Dovetail 0.1.0, commit 6f7ca6a9b1c2-dirty".

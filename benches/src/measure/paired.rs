@@ -13,6 +13,8 @@ const ERROR_RATE: f64 = 0.01;
 const WIDENING_OF_FEWEST_ROUNDS: f64 = 1.5;
 /// The work grows with the third power of the rounds, so more than these are averaged in groups.
 const ROUNDS_MAX: usize = 100;
+/// The same limit without pairs, below which a float counts the orders of the rounds exactly.
+const INDEPENDENT_ROUNDS_MAX: usize = 25;
 /// Stands in for 0, which has no logarithm.
 const TINY: f64 = 1e-12;
 
@@ -69,6 +71,31 @@ impl Ratio {
         })
     }
 
+    /// The ratio of `values` to a `reference` that was measured at another time, so that no rounds belong together. `None`
+    /// if either has fewer than [`MIN_ROUNDS`]. It has the interval of the rank-sum test of Mann and Whitney.
+    pub(crate) fn of_independent(values: &[f64], reference: &[f64]) -> Option<Self> {
+        let logs = |values: &[f64]| {
+            let groups = values.chunks(values.len().div_ceil(INDEPENDENT_ROUNDS_MAX).max(1));
+            let logs = Vec::from_iter(
+                groups.map(|group| Stats::of(group.iter().copied()).median.max(TINY).ln()),
+            );
+            (logs.len() >= MIN_ROUNDS).then_some(logs)
+        };
+        let (own, other) = (logs(values)?, logs(reference)?);
+
+        let pairs = own
+            .iter()
+            .flat_map(|one| other.iter().map(move |other| one - other));
+        let mut differences = Vec::from_iter(pairs);
+        differences.sort_by(f64::total_cmp);
+        let left_out = differences_left_out(own.len(), other.len());
+        Some(Self {
+            estimate: Stats::of(differences.iter().copied()).median.exp(),
+            low: differences[left_out].exp(),
+            high: differences[differences.len() - 1 - left_out].exp(),
+        })
+    }
+
     /// The verdict on the first system, if the values are costs.
     pub(crate) fn verdict(self) -> Verdict {
         if self.high <= EQUAL_RATIO && self.low >= EQUAL_RATIO.recip() {
@@ -100,6 +127,28 @@ fn midpoints_left_out(rounds: usize) -> usize {
         }
     }
 
+    critical_value(&chances)
+}
+
+/// How many differences at each end lie outside the interval: the critical value of the rank-sum statistic.
+fn differences_left_out(one: usize, other: usize) -> usize {
+    // The numbers of the orders that give each value of the statistic are the coefficients of a Gaussian binomial.
+    let mut orders = vec![0.0; one * other + 1];
+    orders[0] = 1.0;
+    for step in 1..=one {
+        for value in (other + step..orders.len()).rev() {
+            orders[value] -= orders[value - other - step];
+        }
+        for value in step..orders.len() {
+            orders[value] += orders[value - step];
+        }
+    }
+    let all: f64 = orders.iter().sum();
+    critical_value(&Vec::from_iter(orders.iter().map(|count| count / all)))
+}
+
+/// The highest value of a statistic with these `chances` that is too unlikely, or 0 if there is none.
+fn critical_value(chances: &[f64]) -> usize {
     let mut tail = 0.0;
     let unlikely = chances.iter().take_while(|&&chance| {
         tail += chance;
@@ -120,6 +169,11 @@ mod tests {
         assert_eq!(
             [5, 8, 10, 15, 20, 30].map(midpoints_left_out),
             [0, 0, 3, 15, 37, 109]
+        );
+        let sizes = [(5, 5), (5, 10), (10, 10), (20, 20)];
+        assert_eq!(
+            sizes.map(|(one, other)| differences_left_out(one, other)),
+            [0, 4, 16, 105]
         );
     }
 

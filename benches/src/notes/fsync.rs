@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use super::demonstrations::aof;
+use super::peers::variant;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::period::{SET_CPU, SET_THROUGHPUT};
@@ -101,9 +102,14 @@ const ABOUT_A_SECOND_MS: f64 = 1500.0;
 /// `everysec` counts as cheap unless `no` is significantly faster by this factor.
 const CHEAP: f64 = 1.25;
 
+/// The value of `persistence` for a mode of `appendfsync`.
+fn aof(mode: &str) -> String {
+    format!("aof-{mode}")
+}
+
 fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
-    let mode = row.system.rsplit(['-', ' ']).next()?;
-    let group = match results.selected(mode).find_map(|row| row.get(LOST)) {
+    let mode = variant(row).trim_prefix("aof-");
+    let group = match results.selected(&aof(mode)).find_map(|row| row.get(LOST)) {
         Some(lost) => format!("{mode}: {} writes lost", rounded(lost)),
         None => mode.to_owned(),
     };
@@ -114,13 +120,14 @@ fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
 
 /// Compares the speed of `always` and `everysec` with `no`, without presenting noise as a difference.
 fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
-    let no = results.sample("no", SET_THROUGHPUT)?;
+    let no = results.sample(&aof("no"), SET_THROUGHPUT)?;
     let is_bound = |mode| {
-        let mut notes = results.selected(mode).flat_map(|row| &row.notes);
+        let backend = aof(mode);
+        let mut notes = results.selected(&backend).flat_map(|row| &row.notes);
         notes.any(|note| note == GENERATOR_BOUND)
     };
     let speed = |mode| -> Result<String> {
-        let sample = results.sample(mode, SET_THROUGHPUT)?;
+        let sample = results.sample(&aof(mode), SET_THROUGHPUT)?;
         let is_lower_bound = is_bound("no") && !is_bound(mode);
         let at_least = if is_lower_bound { "at least " } else { "" };
         Ok(if no.exceeds(sample, EQUAL_RATIO) {
@@ -139,7 +146,7 @@ fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let of_modes = |metric| -> Result<_> {
         let [no, everysec, always] =
-            ["no", "everysec", "always"].map(|mode| results.sample(mode, metric));
+            ["no", "everysec", "always"].map(|mode| results.sample(&aof(mode), metric));
         Ok([no?, everysec?, always?])
     };
     let [no_ms, everysec_ms, _] = of_modes(LOST_MS)?;
@@ -185,10 +192,10 @@ mod tests {
     /// Rows with the lost milliseconds and the throughput of `no`, `everysec` and `always`.
     fn rows(lost_ms: [f64; 3], throughput: [f64; 3]) -> [Row; 3] {
         [(0, "no"), (1, "everysec"), (2, "always")].map(|(at, mode)| {
-            let mut row = steady_row("", mode, LOST_MS, lost_ms[at]);
+            let mut row = steady_row("", &aof(mode), LOST_MS, lost_ms[at]);
             for (metric, value) in [(LOST, 10.0 * lost_ms[at]), (SET_THROUGHPUT, throughput[at])] {
                 row.metrics
-                    .extend(steady_row("", mode, metric, value).metrics);
+                    .extend(steady_row("", &aof(mode), metric, value).metrics);
             }
             row
         })

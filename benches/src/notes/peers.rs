@@ -48,28 +48,18 @@ fn version(name: &str) -> Vec<u32> {
 
 /// The server of a row without its settings, such as `Dovetail` or `Redis 7.0`.
 pub(crate) fn server_name(row: &Row) -> String {
-    let mut name = row.system.as_str();
-    for (_, value) in row
-        .settings
-        .iter()
-        .rev()
-        .filter_map(|one| one.split_once('='))
-    {
-        name = name.strip_suffix(&format!("-{value}")).unwrap_or(name);
-    }
-    readable(name, &row.kind)
+    readable(&row.server, &row.kind)
 }
 
 /// Like [`server_name`], for a system.
 pub(super) fn system_name(system: &System) -> String {
-    readable(&system.name, &system.kind)
+    readable(&system.server, &system.kind)
 }
 
-fn readable(system: &str, kind: &Kind) -> String {
+fn readable(name: &str, kind: &Kind) -> String {
     if *kind != Kind::Peer {
         return "Dovetail".to_owned();
     }
-    let name = system.split(' ').next().unwrap_or_default();
     match version(name)[..] {
         [major, minor, ..] => format!("{} {major}.{minor}", capital(product(name))),
         _ => name.to_owned(),
@@ -78,15 +68,15 @@ fn readable(system: &str, kind: &Kind) -> String {
 
 /// Like [`server_name`], and for Dovetail with the backend that is compared: `Dovetail, epoll`.
 pub(super) fn backend_name(row: &Row) -> String {
-    match row.system.strip_prefix("dovetail-") {
-        Some(backend) if row.kind != Kind::Peer => format!("Dovetail, {backend}"),
+    match variant(row) {
+        backend if row.kind != Kind::Peer && !backend.is_empty() => format!("Dovetail, {backend}"),
         _ => server_name(row),
     }
 }
 
-/// The value by which a benchmark has split the row's system: `always` in `redis-8.8.0 always`.
+/// The value of the setting that a lesson compares, which is the first of a row.
 pub(super) fn variant(row: &Row) -> &str {
-    row.system.rsplit(' ').next().unwrap_or_default()
+    row.settings.pairs().next().unwrap_or_default().1
 }
 
 #[cfg(test)]
@@ -118,7 +108,7 @@ mod tests {
     #[test]
     fn servers_are_named_as_people_name_them() {
         let name = |system| backend_name(&row("", system, "", &[]));
-        let names = ["redis-7.0.15 wait", "redis-fork", "dovetail-poll"].map(name);
+        let names = ["redis-7.0.15 ack=wait", "redis-fork", "poller=poll"].map(name);
         assert_eq!(names, ["Redis 7.0", "redis-fork", "Dovetail, poll"]);
     }
 }

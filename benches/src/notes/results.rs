@@ -20,7 +20,7 @@ pub(crate) struct Sample<'a>(&'a [f64]);
 
 impl<'a> Results<'a> {
     /// The rows that `selector` describes. A word such as `idle=5k` selects by a parameter, and any other word by the
-    /// end of the system's name: `poll` selects `dovetail-poll`, but not `dovetail-epoll`.
+    /// server or by the value of a setting: `poll` selects the rows with `poller=poll`.
     pub(crate) fn selected(self, selector: &str) -> impl Iterator<Item = &'a Row> {
         let is_selected = |row: &&Row| selector.split_whitespace().all(|word| selects(word, row));
         self.0.iter().filter(is_selected)
@@ -100,10 +100,7 @@ pub(super) fn rounded(value: f64) -> String {
 fn selects(word: &str, row: &Row) -> bool {
     match word.split_once('=') {
         Some((param, value)) => row.scenario.given(param) == Some(value),
-        None => {
-            let rest = row.system.strip_suffix(word);
-            rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(['-', ' ']))
-        }
+        None => row.system_columns().pairs().any(|(_, value)| value == word),
     }
 }
 
@@ -141,10 +138,10 @@ mod tests {
     #[test]
     fn selector_takes_whole_words_and_refuses_rows_that_prove_nothing() {
         let mut rows = [
-            steady_row("idle=5k", "dovetail-epoll", US, 1.0),
-            steady_row("idle=5k", "dovetail-poll", US, 2000.0),
-            steady_row("idle=10", "dovetail-poll", US, 3.0),
-            row("idle=10", "dovetail-select", US, &[1.0]),
+            steady_row("idle=5k", "poller=epoll", US, 1.0),
+            steady_row("idle=5k", "poller=poll", US, 2000.0),
+            steady_row("idle=10", "poller=poll", US, 3.0),
+            row("idle=10", "poller=select", US, &[1.0]),
         ];
         rows[2].invalidate("errors");
         let results = Results(&rows);

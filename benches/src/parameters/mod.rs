@@ -1,5 +1,6 @@
 //! The parameters of the benchmarks. They are given with their values: `clients=1,16 keys=5M`.
 
+mod amount;
 mod choice;
 mod declaration;
 mod scenario;
@@ -7,6 +8,7 @@ mod value;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+pub(crate) use self::amount::{Amount, AmountKind};
 pub(crate) use self::choice::{Choice, Names, choice};
 pub(crate) use self::declaration::{Only, Parameter, Role, parameters};
 pub(crate) use self::scenario::Scenario;

@@ -4,12 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Parameter, RANGE, Value, number, range};
+use super::{Amount, Parameter, RANGE, Value, number, range};
 
 use crate::escape::shell_line;
 
-/// The parameters of one measurement, each with one validated value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// Parameters with one validated value each: those of a measurement, or the settings of a system.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<String>", into = "Vec<String>")]
 pub(crate) struct Scenario(pub(crate) Vec<(String, String)>);
 
@@ -57,6 +57,29 @@ impl Scenario {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn push(&mut self, param: &str, value: &str) {
+        self.0.push((param.to_owned(), value.to_owned()));
+    }
+
+    /// The names and the values.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+        self.0.iter().map(|(param, value)| (&**param, &**value))
+    }
+
+    /// Whether `other` has each of these values too.
+    pub(crate) fn is_part_of(&self, other: &Self) -> bool {
+        self.0.iter().all(|pair| other.0.contains(pair))
+    }
+
+    /// These values, and then those of `other`.
+    pub(crate) fn and(&self, other: &Self) -> Self {
+        Self([&self.0[..], &other.0].concat())
+    }
+
     /// A copy with only the parameters that `keep` selects.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
         let kept = self.0.iter().filter(|(param, _)| keep(param));
@@ -78,8 +101,7 @@ impl Scenario {
 
 /// Whether a value is a number, a range, a percentage or a size such as `64mb`.
 fn is_amount(value: &str) -> bool {
-    let digits = value.trim_end_matches("tb").trim_end_matches(['%', 'b']);
-    number(digits).is_some() || range(value).is_some()
+    Amount::of(value).is_some() || range(value).is_some()
 }
 
 impl From<Vec<String>> for Scenario {

@@ -7,11 +7,15 @@ use serde::{Deserialize, Serialize};
 pub(crate) const SKIPPED: &str = "skipped ";
 
 /// What a reader must know about a sweep that was split or interrupted. It is empty for other results.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Coverage {
     pub(crate) shards: Option<Shards>,
-    /// The number of traces whose replays have not all ended.
-    pub(crate) unfinished_traces: usize,
+    /// True if the sweep is still running, or was killed.
+    pub(crate) is_unfinished: bool,
+    /// What results of version 1 have instead.
+    #[serde(skip_serializing)]
+    pub(super) unfinished_traces: usize,
     /// If true, the rows have no CPU times.
     pub(crate) has_several_machines: bool,
 }
@@ -22,19 +26,19 @@ pub(crate) struct Shards {
     /// From 1 to `count`.
     pub(crate) numbers: Vec<usize>,
     pub(crate) count: usize,
-    /// A checksum of the command and of the names and sizes of all traces. Shards with different checksums might leave
-    /// out a trace, or have it twice.
+    /// A checksum of the command and of all that the shards share out. Shards with different checksums might leave
+    /// out a scenario, or have it twice.
     pub(crate) checksum: u64,
 }
 
 impl Coverage {
     pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.shards.is_none() && !self.is_unfinished && !self.has_several_machines
     }
 
     /// Fails if the two parts are shards of different sweeps, or overlap.
     pub(super) fn join(&mut self, other: Self) -> Result<()> {
-        self.unfinished_traces += other.unfinished_traces;
+        self.is_unfinished |= other.is_unfinished;
         self.has_several_machines |= other.has_several_machines;
         let Some(there) = other.shards else {
             return Ok(());
@@ -46,7 +50,7 @@ impl Coverage {
 
         ensure!(
             (here.count, here.checksum) == (there.count, there.checksum),
-            "it is a shard of another sweep: all jobs need the same parameters, --seed, --rounds, number of shards and \
+            "it is a shard of another sweep: all jobs need the same parameters, --seed, number of shards and \
              trace files"
         );
         for number in there.numbers {
@@ -78,11 +82,11 @@ impl Coverage {
                 "INCOMPLETE: of {count} shards, these are missing: {missing}. Pass the --json files of all shards to `compare`."
             ));
         }
-        if self.unfinished_traces > 0 {
-            warnings.push(format!(
-                "INCOMPLETE: the sweep has not finished {} of its traces.",
-                self.unfinished_traces
-            ));
+        if self.is_unfinished {
+            warnings.push(
+                "INCOMPLETE: the sweep has not finished. If it was killed, run its command again."
+                    .to_owned(),
+            );
         }
         warnings
     }

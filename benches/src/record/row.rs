@@ -1,4 +1,6 @@
-//! The result of a benchmark: a row with the metrics of one system in one scenario.
+//! A row of results: one system in one scenario, with a line for each round.
+//!
+//! A row is identified by its scenario, its server and its settings. Its name is only for people.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::metric::{Metric, MetricKind, Scale, Unit};
 use super::over_time::OverTime;
-use super::{StoredHistogram, add_new};
+use super::{StoredHistogram, add_new, distinct};
 use crate::measure::{Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
 use crate::report::INVALID;
+use crate::server::variants::SERVER;
 use crate::server::{Kind, System};
 
 /// The metric that counts the rounds in which a server did not keep up with the offered load.
@@ -20,6 +23,9 @@ pub(crate) const MAX_LATENCY: Metric = Metric::highest("max", Unit::Millis);
 
 /// The parameter that names the trace of a row.
 pub(crate) const TRACE: &str = "trace";
+
+/// The setting that names the eviction policy of a row.
+pub(crate) const POLICY: &str = "policy";
 
 /// The note of a row whose throughput is the limit of the load generator.
 pub(crate) const GENERATOR_BOUND: &str = "generator-bound";
@@ -32,11 +38,21 @@ pub(crate) const ALL_MISSED: &str = "every GET missed";
 pub(crate) struct Row {
     /// The parameters of the measurement, such as `clients=16`.
     pub(crate) scenario: Scenario,
+    /// The name of the system, such as `dovetail-epoll`.
     pub(crate) system: String,
+    /// The program that was measured, such as `dovetail` or `redis-8.8.0`.
+    #[serde(default)]
+    pub(crate) server: String,
     pub(crate) kind: Kind,
     /// The compared parameters that apply to the system, such as `hz=100`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) settings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Scenario::is_empty")]
+    pub(crate) settings: Scenario,
+    /// The rounds that were measured. It is empty while a benchmark fills the row.
+    #[serde(default)]
+    pub(crate) lines: Vec<Line>,
+    /// True if a round has failed or was interrupted. A resumed sweep measures such a row anew.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_partial: bool,
     pub(crate) metrics: Vec<Series>,
     /// The labels of the metrics that some round could not measure. A median of the other rounds would not fit the rest of the row.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -63,6 +79,22 @@ pub(crate) struct Row {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) over_time: Option<OverTime>,
 }
+
+/// One round of a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Line {
+    /// From 0.
+    pub(crate) round: u32,
+    /// The index of its run in [`super::Record::runs`].
+    pub(crate) run: usize,
+    /// The percentage of the machine's CPU time that other programs used in that round.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) other_load: Option<f64>,
+}
+
+/// What tells a row from all others, whatever the order in which its parameters were given.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Key(String);
 
 /// Operations that show an anomaly. The last one has the reply that no order explains.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -103,11 +135,34 @@ pub(crate) struct Series {
     unit: Option<Unit>,
     #[serde(default, skip_serializing_if = "Scale::is_linear")]
     scale: Scale,
-    /// One value for each round.
+    /// Usually one value for each round.
     pub(crate) values: Vec<f64>,
+    /// The index of the line of each value. Empty if that is the index of the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lines: Vec<usize>,
 }
 
 impl Series {
+    /// Each value, with the index of its line. A line may lack the metric, or have several values of it.
+    pub(crate) fn by_line(&self) -> impl Iterator<Item = (usize, f64)> {
+        let values = self.values.iter().enumerate();
+        values.map(|(index, &value)| (self.lines.get(index).copied().unwrap_or(index), value))
+    }
+
+    fn set_values(&mut self, values: impl IntoIterator<Item = (usize, f64)>) {
+        (self.lines, self.values) = values.into_iter().unzip();
+        if self.lines.iter().copied().eq(0..self.lines.len()) {
+            self.lines = Vec::new();
+        }
+    }
+
+    /// Moves each value to the line that `new_line` gives for its present one.
+    fn move_lines(&mut self, new_line: impl Fn(usize) -> usize) {
+        let mut moved = Vec::from_iter(self.by_line().map(|(line, value)| (new_line(line), value)));
+        moved.sort_by_key(|&(line, _)| line);
+        self.set_values(moved);
+    }
+
     pub(crate) fn unit(&self) -> Unit {
         self.unit.unwrap_or_else(|| Unit::in_label(&self.label))
     }
@@ -175,8 +230,11 @@ impl Row {
         Self {
             scenario: scenario.clone(),
             system: system.name.clone(),
+            server: system.server.clone(),
             kind: system.kind.clone(),
             settings: system.settings.clone(),
+            lines: Vec::new(),
+            is_partial: false,
             metrics: Vec::new(),
             withheld: Vec::new(),
             histograms: BTreeMap::new(),
@@ -189,6 +247,68 @@ impl Row {
         }
     }
 
+    /// The columns that describe the system: the server, and then the settings.
+    pub(crate) fn system_columns(&self) -> Scenario {
+        Scenario(vec![(SERVER.to_owned(), self.server.clone())]).and(&self.settings)
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        let mut columns = Vec::from_iter(self.scenario.pairs().chain(self.settings.pairs()));
+        columns.sort_unstable();
+        let words = columns.into_iter().flat_map(<[&str; 2]>::from);
+        Key(Vec::from_iter(words.chain([&*self.server])).join("\0"))
+    }
+
+    /// Declares all values that a benchmark has put into the row to be those of this round.
+    pub(crate) fn set_round(&mut self, round: u32) {
+        self.lines = vec![Line {
+            round,
+            ..Line::default()
+        }];
+        self.metrics
+            .iter_mut()
+            .for_each(|series| series.move_lines(|_| 0));
+    }
+
+    pub(crate) fn has_round(&self, round: u32) -> bool {
+        self.lines.iter().any(|line| line.round == round)
+    }
+
+    /// Puts the rounds into their order, because rows are compared value by value.
+    pub(super) fn sort_lines(&mut self) {
+        if self.lines.is_sorted_by_key(|line| line.round) {
+            return;
+        }
+        let mut order = Vec::from_iter(0..self.lines.len());
+        order.sort_by_key(|&index| self.lines[index].round);
+        self.lines.sort_by_key(|line| line.round);
+        for series in &mut self.metrics {
+            series.move_lines(|old| order.iter().position(|&index| index == old).unwrap_or(old));
+        }
+    }
+
+    /// The row with only the metrics of one line.
+    fn at_line(&self, index: usize) -> Self {
+        let of_line = |series: &Series| {
+            let own = series.by_line().filter(|&(line, _)| line == index);
+            let values = Vec::from_iter(own.map(|(_, value)| value));
+            (!values.is_empty()).then(|| Series {
+                values,
+                lines: Vec::new(),
+                ..series.clone()
+            })
+        };
+        Self {
+            system: self.system.clone(),
+            settings: self.settings.clone(),
+            metrics: self.metrics.iter().filter_map(of_line).collect(),
+            ..Self::new(
+                &self.scenario,
+                &System::new(&self.server, self.kind.clone(), []),
+            )
+        }
+    }
+
     /// Adds a value of a metric. Ignores a value that is missing or not finite, such as a ratio to 0.
     pub(crate) fn put(&mut self, metric: Metric<impl AsRef<str>>, value: impl Into<Option<f64>>) {
         if let Some(value) = value.into().filter(|value| value.is_finite()) {
@@ -198,6 +318,7 @@ impl Row {
                 unit: Some(metric.unit),
                 scale: metric.scale,
                 values: vec![value],
+                lines: Vec::new(),
             });
         }
     }
@@ -213,7 +334,11 @@ impl Row {
             .iter_mut()
             .find(|known| known.label == series.label)
         {
-            Some(known) => known.values.extend(series.values),
+            Some(known) if self.lines.is_empty() => known.values.extend(series.values),
+            Some(known) => {
+                let all = Vec::from_iter(known.by_line().chain(series.by_line()));
+                known.set_values(all);
+            }
             None => self.metrics.push(series),
         }
     }
@@ -368,9 +493,13 @@ impl Row {
 
     /// Adds the results of further rounds.
     pub(crate) fn add_rounds(&mut self, again: Self) {
-        for series in again.metrics {
+        let earlier = self.lines.len();
+        for mut series in again.metrics {
+            series.move_lines(|line| earlier + line);
             self.add_series(series);
         }
+        self.lines.extend(again.lines);
+        self.is_partial |= again.is_partial;
         add_new(&mut self.withheld, again.withheld);
         self.metrics
             .retain(|series| !self.withheld.contains(&series.label));
@@ -393,8 +522,47 @@ impl Row {
     }
 }
 
-/// Makes a row with values where lower is better. The system is a peer if its name begins with `redis`, else
-/// Dovetail.
+/// Computes the `metrics` that relate the rows of one scenario to each other, and replaces their earlier values.
+///
+/// `relate` gets the rows as they were in one round, and puts the metrics into them.
+pub(super) fn derive(rows: &mut [Row], metrics: &[Metric], relate: &impl Fn(&mut [Row])) {
+    let is_derived = |series: &Series| metrics.iter().any(|one| one.has_label(&series.label));
+    for row in &mut *rows {
+        row.metrics.retain(|series| !is_derived(series));
+    }
+
+    for round in distinct(
+        rows.iter()
+            .flat_map(|row| &row.lines)
+            .map(|line| line.round),
+    ) {
+        let (mut places, mut views) = (Vec::new(), Vec::new());
+        for (index, row) in rows.iter().enumerate() {
+            for line in (0..row.lines.len()).filter(|&line| row.lines[line].round == round) {
+                let mut view = row.at_line(line);
+                view.metrics.retain(|series| !is_derived(series));
+                places.push((index, line));
+                views.push(view);
+            }
+        }
+
+        relate(&mut views);
+        for ((index, line), view) in places.into_iter().zip(views) {
+            for mut series in view.metrics.into_iter().filter(is_derived) {
+                series.move_lines(|_| line);
+                rows[index].add_series(series);
+            }
+        }
+    }
+
+    // A ranked metric is shown right after the first one.
+    for others in rows.iter_mut().filter_map(|row| row.metrics.get_mut(1..)) {
+        others.sort_by_key(|series| !(series.kind.is_ranked() && is_derived(series)));
+    }
+}
+
+/// Makes a row with values where lower is better. `system` is a server, which is a peer if it begins with `redis`, and
+/// settings such as `hz=10`. Without a server, it is Dovetail.
 #[cfg(test)]
 pub(crate) fn row(scenario: &str, system: &str, label: impl ToString, values: &[f64]) -> Row {
     let kind = if system.starts_with("redis") {
@@ -406,12 +574,18 @@ pub(crate) fn row(scenario: &str, system: &str, label: impl ToString, values: &[
         &crate::parameters::scenario(scenario),
         &System::new(system, kind, []),
     );
+    row.settings = crate::parameters::scenario(system);
+    if !row.settings.is_empty() {
+        let server = system.split(' ').find(|word| !word.contains('='));
+        server.unwrap_or("dovetail").clone_into(&mut row.server);
+    }
     row.metrics.extend((!values.is_empty()).then(|| Series {
         label: label.to_string(),
         kind: MetricKind::LowerIsBetter,
         unit: None,
         scale: Scale::Linear,
         values: values.to_vec(),
+        lines: Vec::new(),
     }));
     row
 }
@@ -451,5 +625,30 @@ mod tests {
                 (Unit::Micros, Scale::Logarithmic)
             );
         }
+    }
+
+    #[test]
+    fn each_value_stays_with_its_round_whatever_the_order_of_arrival() {
+        const RARE: Metric = Metric::total("rare", Unit::Number);
+        let mut all = row("a=1", "x", "", &[]);
+        for (round, values) in [(2, &[5.0, 6.0][..]), (0, &[1.0]), (1, &[3.0])] {
+            let mut one = row("a=1", "x", "us", values);
+            one.put(RARE, (round == 1).then_some(9.0));
+            one.set_round(round);
+            all.add_rounds(one);
+        }
+        all.sort_lines();
+
+        let lines = |index: usize| Vec::from_iter(all.metrics[index].by_line());
+        assert_eq!(lines(0), [(0, 1.0), (1, 3.0), (2, 5.0), (2, 6.0)]);
+        assert_eq!(lines(1), [(1, 9.0)]);
+    }
+
+    #[test]
+    fn key_depends_on_the_settings_but_not_on_their_order_or_the_name() {
+        let key = |system| row("a=1", system, "", &[]).key();
+        assert_eq!(key("hz=1 tls=yes"), key("tls=yes hz=1"));
+        assert_ne!(key("hz=1"), key("threads=1"));
+        assert_ne!(key("hz=1"), key("redis hz=1"));
     }
 }

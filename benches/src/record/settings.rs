@@ -28,6 +28,15 @@ impl Settings {
         Some(config_line(name, self.0.get(system)?.get(name)?))
     }
 
+    pub(crate) fn of(&self, system: &str) -> Option<&BTreeMap<String, String>> {
+        self.0.get(system)
+    }
+
+    pub(super) fn rename(&mut self, new_name: impl Fn(&str) -> String) {
+        let all = std::mem::take(&mut self.0).into_iter();
+        self.0 = all.map(|(system, own)| (new_name(&system), own)).collect();
+    }
+
     pub(super) fn join(&mut self, other: Self) {
         for (system, directives) in other.0 {
             self.add(system, directives);

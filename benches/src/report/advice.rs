@@ -5,6 +5,7 @@ use std::path::Path;
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::chart::{Axis, Chart, Series};
+use super::look::{self, Subject};
 use super::{Table, number, thousands};
 use crate::advise::forecast::{
     Cache, Certainty, Directive, Forecast, PRESENT, Verdict, best_at, matters,
@@ -393,7 +394,9 @@ pub(crate) fn chart(forecast: &Forecast) -> Option<String> {
                 Certainty::TooShort | Certainty::TooSmall => 0.0,
             };
             Series {
-                name: curve.policy.clone(),
+                name: look::policy_label(&curve.policy, false),
+                subject: Subject::policy(&curve.policy),
+                is_dotted: false,
                 colour,
                 points: known
                     .clone()
@@ -417,6 +420,7 @@ pub(crate) fn chart(forecast: &Forecast) -> Option<String> {
         .flat_map(|&(low, high)| [low, high]);
     let chart = Chart {
         title: "Predicted hit ratio by memory and policy".to_owned(),
+        name: String::new(),
         width: 560.0,
         height: 240.0,
         x: Axis {

@@ -19,6 +19,8 @@ const MIN_SPAN: f64 = 0.02;
 /// The smallest distance between two round ticks, in pixels.
 const HORIZONTAL_TICK: f64 = 36.0;
 const VERTICAL_TICK: f64 = 22.0;
+/// A logarithmic axis draws 0 where it would draw the next marked value divided by this.
+const ZERO_STEP: f64 = 5.0;
 /// The tolerance for values that are computed to be at the end of a range.
 const EPSILON: f64 = 1e-9;
 
@@ -26,7 +28,7 @@ const EPSILON: f64 = 1e-9;
 pub(crate) struct Axis {
     /// The title. A unit follows the last comma.
     pub(crate) title: String,
-    /// Whether the axis is logarithmic. It does not show values of 0 and below.
+    /// Whether the axis is logarithmic. It shows 0 only if it begins there: a little before the next marked value.
     pub(crate) is_log: bool,
     /// The first and last value.
     pub(crate) range: (f64, f64),
@@ -88,7 +90,10 @@ impl Axis {
     /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
     pub(crate) fn fraction(&self, value: f64) -> Option<f64> {
         let (from, to) = self.range;
-        let fraction = if self.is_log {
+        let fraction = if self.is_log && from == 0.0 {
+            let zero = self.marked.get(1)? / ZERO_STEP;
+            (value.max(zero) / zero).ln() / (to / zero).ln()
+        } else if self.is_log {
             (value / from).ln() / (to / from).ln()
         } else {
             (value - from) / (to - from)

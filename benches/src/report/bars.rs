@@ -9,8 +9,10 @@ use super::canvas::{
     Canvas, Colour, Figure, Font, Foot, Frame, INK, LINE, PAPER, RULE, SOFT, TICK_LABELS,
 };
 use super::chart::HALF;
-use super::comparison::{Comparison, Line, Score};
-use super::look::{self, DOVETAIL, Look};
+use super::comparison::{Comparison, Score};
+use super::look::{DOVETAIL, Look, Subject};
+use super::panels::{self, panels};
+use super::style::{Legend, Style};
 use super::{INVALID, marker, number, thousands};
 use crate::server::Kind;
 
@@ -73,38 +75,49 @@ pub(crate) enum Theme {
     Dark,
 }
 
-/// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
-/// best other server. If there is only one system, the scenarios are the bars of a single group.
-pub(crate) fn groups(comparison: &Comparison) -> Vec<Group> {
-    let systems = comparison.system_names();
-    let labels = look::labels(&systems);
-    let bar = |score: &Score| {
-        let position = systems.iter().position(|&system| system == score.system);
-        Bar::new(&labels[position.unwrap_or(0)], score)
-    };
-    let group = |line: &Line| Group {
-        title: comparison.titled(line).short_name(),
-        note: comparison
-            .speedup_text(line)
-            .map_or_else(String::new, |times| format!("speedup {times}")),
-        scale: None,
-        bars: line.scores.iter().map(bar).collect(),
-    };
-    let mut groups: Vec<Group> = comparison.lines.iter().map(group).collect();
+/// One group of bars for each panel, all on one scale. Its remark says how many times better Dovetail is than the best
+/// other server. If there is only one system, the scenarios are the bars of a single group.
+pub(crate) fn groups(comparison: &Comparison, style: &Style) -> Vec<Group> {
+    let panels = panels(comparison, style, None);
+    let legend = Legend::new(style, panels::all_lines(&panels));
+    let is_one_system = !style.is_arranged() && comparison.system_names().len() == 1;
 
-    if let ([system], [_, _, ..]) = (&labels[..], &groups[..]) {
-        let renamed = |mut group: Group| Bar {
-            name: group.bars[0].name.replacen(system, &group.title, 1),
-            ..group.bars.remove(0)
+    let group = |panel: &panels::Panel<'_>| {
+        let title = style.describe(&panel.columns);
+        let bar = |line: &panels::PanelLine<'_>| {
+            let score = line.cells[0].score;
+            let label = match score
+                .label
+                .clone()
+                .unwrap_or_else(|| legend.label(&line.columns))
+            {
+                label if is_one_system || label.is_empty() => title.clone(),
+                label => label,
+            };
+            Bar::new(&label, score)
         };
-        return vec![Group {
-            title: system.clone(),
+        let mut lines = comparison.lines.iter().filter(|_| !style.is_arranged());
+        let line = lines.find(|line| line.scenario == *panel.lines[0].cells[0].scenario);
+        let speedup = line.and_then(|line| comparison.speedup_text(line));
+        Group {
+            note: speedup.map_or_else(String::new, |times| format!("speedup {times}")),
+            scale: None,
+            bars: panel.lines.iter().map(bar).collect(),
+            title,
+        }
+    };
+    let mut groups: Vec<Group> = panels.iter().map(group).collect();
+
+    if is_one_system {
+        let bars = groups.into_iter().flat_map(|group| group.bars).collect();
+        groups = vec![Group {
+            title: String::new(),
             note: String::new(),
             scale: None,
-            bars: groups.into_iter().map(renamed).collect(),
+            bars,
         }];
     }
-
+    groups.retain(|group| group.bars.iter().any(|bar| !bar.is_invalid));
     share_scale(&mut groups);
     groups
 }
@@ -152,10 +165,11 @@ impl Bar {
     }
 
     fn new(label: &str, score: &Score) -> Self {
-        let policy = look::of_policy(&score.system);
+        let subject = Subject::of(&score.columns);
+        let policy = subject.policy_look();
         let server = match score.kind {
             Kind::Dovetail(_) => Some(DOVETAIL),
-            Kind::Peer => look::of_server(&score.system),
+            Kind::Peer => subject.server_look(),
             Kind::Null(_) => None,
         };
         let limit = score.limit().map(|limit| format!(" ({limit})"));
@@ -458,7 +472,7 @@ mod tests {
         let rows = [("n=a", "x", 1.0), ("n=a", "y", 99.0), ("n=b", "x", 4.0)];
         let mut rows = rows.map(|(name, system, value)| row(name, system, "s", &[value]));
         rows[1].invalidate("errors");
-        let svg = svg(&groups(&comparisons(&rows)[0]));
+        let svg = svg(&groups(&comparisons(&rows)[0], &Style::default()));
         assert_eq!(lengths(&svg), [100.0, 400.0]);
         assert_eq!(svg.matches(">Time (s)<").count(), 1);
         assert!(svg.contains(">INVALID<") && !svg.contains(">99"), "{svg}");

@@ -1,14 +1,19 @@
 //! Splits the results of a section into blocks, each with a title, a picture and a table. The terminal, the page and
 //! the exported files all show these blocks.
 
+use crate::compare::effect;
+use crate::server::variants::SERVER;
+use std::collections::{HashMap, HashSet};
+
 use super::bars::{self, Group};
 use super::boxes::BoxPlot;
 use super::chart::Chart;
-use super::comparison::{Comparison, comparisons};
+use super::comparison::{Comparison, comparisons_for};
+use super::style::{Legend, Style};
 use super::summary::Summary;
-use super::{INVALID, Table, capital, curves, look, number, timeline, traces};
+use super::{INVALID, Table, capital, changes, curves, number, timeline, traces};
 use crate::measure::Stats;
-use crate::parameters::Scenario;
+use crate::parameters::{self, Scenario};
 use crate::record::row::Timeline;
 use crate::record::{Row, Section, distinct};
 use crate::server::Kind;
@@ -19,6 +24,8 @@ pub(crate) struct Block {
     pub(crate) title: String,
     /// The title as the HTML page shows it, with hints for the reader.
     pub(crate) caption: String,
+    /// The title of the axis of the bars.
+    pub(crate) axis: String,
     pub(crate) bars: Vec<Group>,
     pub(crate) charts: Vec<Chart>,
     pub(crate) boxes: Vec<BoxPlot>,
@@ -34,24 +41,33 @@ impl Block {
         Self {
             title: title.to_owned(),
             caption: capital(title),
+            axis: title.to_owned(),
             table,
             ..Self::default()
         }
     }
 
-    /// The block of one metric, with `charts` or else with bars. `common` has the parameters that all its rows share.
-    pub(crate) fn of_comparison(
-        comparison: &Comparison,
-        common: &Scenario,
-        charts: Option<Vec<Chart>>,
-    ) -> Self {
-        let mut block = Self::new(&comparison.label, Some(comparison.to_table()));
-        block.caption = caption(comparison);
-        block.exact = Some(exact_values(comparison, common));
-        match charts {
-            Some(charts) => block.charts = charts,
-            None => block.bars = bars::with_readable_scales(bars::groups(comparison)),
+    /// The block of one metric, with only its table.
+    pub(crate) fn of_comparison(comparison: &Comparison) -> Self {
+        Self {
+            caption: caption(comparison),
+            ..Self::new(&comparison.label, Some(comparison.to_table()))
         }
+    }
+
+    /// The block of one metric, with its charts or bars. `common` has the parameters that all rows of the section share.
+    fn with_figures(comparison: &Comparison, section: &Section, common: &Scenario) -> Self {
+        let style = section.style();
+        let mut block = Self::of_comparison(comparison);
+        block.exact = Some(exact_values(comparison, section, common));
+        if let Some(label) = style.label_of(&comparison.label) {
+            label.clone_into(&mut block.axis);
+        }
+        match curves::of_scenarios(comparison, &style) {
+            Some(charts) => block.charts = charts,
+            None => block.bars = bars::with_readable_scales(bars::groups(comparison, &style)),
+        }
+        block.charts.extend(curves::of_settings(comparison, &style));
         block
     }
 }
@@ -65,20 +81,16 @@ pub(crate) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
 /// Shortens some rows in the way that suits all rows of `section`.
 fn shorten<'a>(rows: impl IntoIterator<Item = &'a Row>, section: &Section) -> Vec<Row> {
     let common = common_parameters(section);
-    let prefix = common_prefix(&section.rows);
+    let names = short_names(&section.rows);
     let short = |row: &Row| Row {
         scenario: row.scenario.only(|param| common.given(param).is_none()),
-        system: row.system[prefix..].to_owned(),
+        system: names
+            .get(&row.system_columns())
+            .unwrap_or(&row.system)
+            .clone(),
         ..row.clone()
     };
     rows.into_iter().map(short).collect()
-}
-
-/// What [`shortened`] takes from the names of the systems, if that says more than which server they are: `tls` for `dovetail-tls-epoll`.
-pub(super) fn common_variant(section: &Section) -> Option<&str> {
-    let prefix = &section.rows.first()?.system[..common_prefix(&section.rows)];
-    let (_server, variant) = prefix.trim_end_matches(['-', ' ']).split_once(['-', ' '])?;
-    Some(variant)
 }
 
 /// The parameters that all rows of a section share.
@@ -100,62 +112,48 @@ pub(crate) fn common_parameters(section: &Section) -> Scenario {
     common
 }
 
-/// The length of the common prefix of all system names, in whole words; 0 if a server other than Dovetail takes
-/// part. The name of a policy stays whole, and so does that of a backend whose parameter is swept.
-fn common_prefix(rows: &[Row]) -> usize {
-    let names = distinct(rows.iter().map(|row| &row.system));
-    if names.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer) {
-        return 0;
+/// The name of each system by the settings in which they differ. Empty if their whole names serve better: for a single
+/// system, and beside peers, unless two systems have the same name.
+fn short_names(rows: &[Row]) -> HashMap<Scenario, String> {
+    let named = HashSet::<_>::from_iter(rows.iter().map(|row| (row.system_columns(), &row.system)));
+    let systems = distinct(rows.iter().map(Row::system_columns));
+    let names = HashSet::<_>::from_iter(named.iter().map(|(_, name)| name));
+    let are_clear = names.len() == named.len() && systems.len() == named.len();
+    if are_clear && (systems.len() < 2 || rows.iter().any(|row| row.kind == Kind::Peer)) {
+        return HashMap::new();
     }
-    let ends = names[0].match_indices(['-', ' ']).map(|(at, _)| at + 1);
-    let is_common = |&end: &usize| names.iter().all(|name| name.starts_with(&names[0][..end]));
-    let policies = names.iter().filter_map(|name| look::start_of_policy(name));
-    let limit = policies.min().unwrap_or(usize::MAX);
-    let end = ends
-        .filter(|&end| end <= limit)
-        .filter(is_common)
-        .max()
-        .unwrap_or(0);
 
-    // In `direct-always ahead-kb=8`, the word before the first setting is the backend.
-    let up_to_value = names[0].split_once('=').map(|(before, _)| before);
-    match up_to_value.and_then(|text| text.rsplit_once(' ')) {
-        Some((owner, _)) if end > owner.len() => owner.rfind(' ').map_or(0, |space| space + 1),
-        _ => end,
-    }
+    let style = Style::default();
+    let legend = Legend::new(&style, &systems);
+    systems
+        .iter()
+        .map(|columns| (columns.clone(), legend.name(columns)))
+        .collect()
 }
 
 /// All blocks of a section, in the order in which they are shown.
 pub(crate) fn blocks(section: &Section) -> Vec<Block> {
-    match Summary::of(section) {
+    let mut all = changes::blocks(section);
+    all.extend(match Summary::of(section) {
         Some(summary) => summary.into_blocks(),
         None => (section.facts().blocks)(section),
-    }
+    });
+    all
 }
 
 /// The blocks of a benchmark that has none of its own.
 pub(crate) fn standard(section: &Section) -> Vec<Block> {
-    let (mut rows, common) = shortened(section);
-    // A failure explains why a line ends, so it matters only if its system has results.
-    let has_results = |failure: &&Row| section.rows.iter().any(|row| row.system == failure.system);
+    let mut rows = shortened(section).0;
+    // A failure explains why a line ends, so it matters only if its server has results.
+    let has_results = |failure: &&Row| section.rows.iter().any(|row| row.server == failure.server);
     rows.extend(shorten(
         section.failures.iter().filter(has_results),
         section,
     ));
 
-    let block_of = |comparison: &Comparison| {
-        let mut block =
-            Block::of_comparison(comparison, &common, curves::of_comparison(comparison));
-        block
-            .charts
-            .extend(curves::of_sweeps(comparison, &common, |scenario| {
-                scenario.short_name()
-            }));
-        block
-    };
     of_traces(section)
         .into_iter()
-        .chain(of_rows(&rows, block_of))
+        .chain(of_rows(section, &rows))
         .collect()
 }
 
@@ -165,10 +163,13 @@ pub(crate) fn of_traces(section: &Section) -> Option<Block> {
     is_shown.then(|| Block::new("traces", Some(traces::stats_table(&section.traces))))
 }
 
-/// A block for each ranked metric, and then the curves, the timelines and the details of the rows.
-pub(crate) fn of_rows(rows: &[Row], block_of: impl Fn(&Comparison) -> Block) -> Vec<Block> {
-    let mut blocks: Vec<_> = comparisons(rows).iter().map(block_of).collect();
-    for (title, charts) in curves::of_benchmark(rows) {
+/// A block for each ranked metric, and then the curves, the timelines and the details of the shortened `rows`.
+pub(crate) fn of_rows(section: &Section, rows: &[Row]) -> Vec<Block> {
+    let (style, common) = (section.style(), common_parameters(section));
+    let block_of = |comparison| Block::with_figures(comparison, section, &common);
+    let mut blocks = Vec::from_iter(comparisons_for(rows, &style).iter().map(block_of));
+    for (title, mut charts) in curves::of_benchmark(rows, &style) {
+        charts.retain(Chart::has_points);
         blocks.push(Block {
             charts,
             ..Block::new(&title, None)
@@ -208,56 +209,75 @@ fn caption(comparison: &Comparison) -> String {
     }
 }
 
-/// A table with a line for each system in each scenario. It has all parameters of the scenario, the numeric ones of the
+/// A table with a line for each system in each scenario. It has the parameters that the scenario uses, the settings of the
 /// system, and unrounded numbers.
-fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
+fn exact_values(comparison: &Comparison, section: &Section, common: &Scenario) -> Table {
     let scenarios = comparison.lines.iter().map(|line| &line.scenario);
-    let pairs = scenarios.chain([common]).flat_map(|scenario| &scenario.0);
-    let params = distinct(pairs.map(|(param, _)| param.as_str()));
-    let settings = comparison.setting_names();
-    // A policy can have a parameter with the same name as one of the benchmark.
-    let heading = |name: &String| {
-        if params.contains(&name.as_str()) {
-            format!("{name} of system")
-        } else {
-            name.clone()
-        }
+    let params = distinct(
+        scenarios
+            .chain([common])
+            .flat_map(Scenario::pairs)
+            .map(|(param, _)| param),
+    );
+    let pairs = comparison
+        .all_scores()
+        .flat_map(|score| score.columns.pairs());
+    // Scripts rely on the places of the columns, so only numeric settings come before the figures.
+    let is_numeric = |name: &&str| {
+        pairs
+            .clone()
+            .any(|(column, value)| column == *name && parameters::number(value).is_some())
     };
-    let headings = Vec::from_iter(settings.iter().map(heading));
+    let names = distinct(pairs.clone().map(|(column, _)| column));
+    let (numeric, others): (Vec<&str>, Vec<&str>) = names
+        .into_iter()
+        .partition(|name| *name != SERVER && is_numeric(name));
 
-    let mut header = [&["row"], &params[..], &["system"]].concat();
-    header.extend(headings.iter().map(String::as_str));
-    header.extend([
-        "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid",
-    ]);
-    let mut table = Table::new(&header);
+    let figures = [
+        "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid", "mark",
+    ];
+    let mut table = Table::new(
+        &[
+            &["row"],
+            &params[..],
+            &["system"],
+            &numeric,
+            &figures,
+            &others,
+        ]
+        .concat(),
+    );
+    let cell = |columns: &Scenario, name: &str| {
+        let text = columns.given(name).unwrap_or_default();
+        parameters::number(text).map_or(text.to_owned(), |value| value.to_string())
+    };
 
     for line in &comparison.lines {
+        let used = effect::used_columns(section, &line.scenario.and(common));
         for score in &line.scores {
             let mut cells = vec![line.scenario.short_name()];
-            for param in &params {
-                let text = line
-                    .scenario
-                    .given(param)
-                    .or(common.given(param))
-                    .unwrap_or_default();
-                let value = crate::parameters::number(text);
-                cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
-            }
+            cells.extend(params.iter().map(|param| cell(&used, param)));
             cells.push(score.system.clone());
-            let own = score.numeric_settings();
-            for name in &settings {
-                let value = own.number(name);
-                cells.push(value.map(|value| value.to_string()).unwrap_or_default());
-            }
+            cells.extend(numeric.iter().map(|name| cell(&score.columns, name)));
+
             let Stats { median, low, high } = score.stats;
-            let values = [median, low, high, score.values.len() as f64];
-            cells.extend(values.map(|value| value.to_string()));
+            cells.extend(
+                [median, low, high, score.values.len() as f64].map(|value| value.to_string()),
+            );
             let ends = score
                 .interval
                 .map(|interval| [interval.low, interval.high].map(|end| end.to_string()));
             cells.extend(ends.unwrap_or_default());
-            cells.push((!score.is_invalid).to_string());
+            cells.push((!score.is_invalid && !score.is_saturated).to_string());
+            cells.push(
+                score
+                    .is_invalid
+                    .then_some("invalid")
+                    .or(score.limit())
+                    .unwrap_or_default()
+                    .to_owned(),
+            );
+            cells.extend(others.iter().map(|name| cell(&score.columns, name)));
             table.row(cells);
         }
     }
@@ -304,40 +324,27 @@ mod tests {
     use crate::record::{Metric, Unit};
 
     #[test]
-    fn common_beginning_of_names_is_left_out_unless_peers_take_part() {
-        for (names, prefix) in [
-            (
-                ["dovetail-epoll all", "dovetail-epoll async"],
-                "dovetail-epoll ",
-            ),
-            (["dovetail-epoll", "dovetail-poll"], "dovetail-"),
-            (["dovetail-epoll", "dovetail-epoll"], ""),
-            (["redis-8.0.6", "redis-8.2.3"], ""),
-            (["lru", "lfu"], ""),
-            (["exact-lru", "exact-lfu"], ""),
-            (["2q kin=1", "2q kin=2"], ""),
-            (
-                ["dovetail-direct ahead-kb=8", "dovetail-direct ahead-kb=64"],
-                "",
-            ),
-            (
-                [
-                    "dovetail-epoll far trip-us=0",
-                    "dovetail-epoll far trip-us=9",
-                ],
-                "dovetail-epoll ",
-            ),
-            (
-                ["dovetail-volatile-lru", "dovetail-volatile-lfu"],
-                "dovetail-",
-            ),
-        ] {
-            assert_eq!(
-                common_prefix(&names.map(|name| row("", name, "", &[]))),
-                prefix.len(),
-                "{names:?}"
-            );
-        }
+    fn systems_are_named_by_their_differences_unless_peers_take_part() {
+        let names = |systems: [&str; 2]| {
+            let rows = systems.map(|system| row("w=get", system, "", &[]));
+            let section = Section {
+                rows: rows.into(),
+                ..Section::default()
+            };
+            Vec::from_iter(shortened(&section).0.into_iter().map(|row| row.system))
+        };
+        assert_eq!(
+            names(["tls=yes ack=all", "tls=yes ack=async"]),
+            ["all", "async"]
+        );
+        assert_eq!(
+            names(["poller=poll hz=1", "poller=poll hz=2"]),
+            ["hz=1", "hz=2"]
+        );
+        assert_eq!(
+            names(["dovetail hz=1", "redis hz=1"]),
+            ["dovetail hz=1", "redis hz=1"]
+        );
     }
 
     #[test]
@@ -368,11 +375,11 @@ mod tests {
     fn line_that_ends_in_a_failure_says_why() {
         let measured =
             |(clients, system)| row(&format!("clients={clients} keys=5"), system, "us", &[1.0]);
-        let mut failure = row("clients=10k keys=5", "dovetail-select", "", &[]);
+        let mut failure = row("clients=10k keys=5", "poller=select", "", &[]);
         failure.invalidate("the server takes only 1016 connections\nits log");
         let pairs = ["1", "100", "10k"]
             .into_iter()
-            .flat_map(|clients| [(clients, "dovetail-epoll"), (clients, "dovetail-select")]);
+            .flat_map(|clients| [(clients, "poller=epoll"), (clients, "poller=select")]);
         let section = Section {
             rows: pairs.take(5).map(measured).collect(),
             failures: vec![failure],

@@ -12,7 +12,7 @@ use super::canvas::{
     Canvas, Colour, Figure, Font, Foot, Frame, GRID, INK, LINE, PAPER, SOFT, TICK_LABELS,
 };
 use super::chart::HALF;
-use super::look;
+use super::look::Subject;
 use super::marker::{self, Shape};
 
 /// The height of a box, and of a box with the space around it, in pixels.
@@ -87,19 +87,14 @@ pub(crate) struct BoxPlot {
     pub(crate) metric: String,
     /// The value that gets a dashed line for comparison.
     pub(crate) baseline: f64,
-    /// The name of each box, and its values unless they are invalid.
-    pub(crate) boxes: Vec<(String, Option<Distribution>)>,
+    /// The label and the subject of each box, and its values unless they are invalid.
+    pub(crate) boxes: Vec<(String, Subject, Option<Distribution>)>,
 }
 
 impl BoxPlot {
-    /// An element for a page.
-    pub(crate) fn svg(&self) -> String {
-        self.figure().element()
-    }
-
     /// The footnote that explains the elements.
     fn key(&self) -> &'static str {
-        let mut valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
+        let mut valid = self.boxes.iter().filter_map(|(.., values)| values.as_ref());
         if valid.any(Distribution::has_dots) {
             KEY_WITH_DOTS
         } else {
@@ -107,20 +102,18 @@ impl BoxPlot {
         }
     }
 
-    pub(crate) fn figure(&self) -> Figure {
-        let labels = look::labels(&Vec::from_iter(
-            self.boxes.iter().map(|(name, _)| name.as_str()),
-        ));
+    /// The figure, without its title.
+    pub(crate) fn figure(&self, width: f64) -> Figure {
+        let labels = Vec::from_iter(self.boxes.iter().map(|(label, ..)| label));
         let left = Font::Regular.widest(&labels) + marker::COLUMN + GAP;
-        let width = HALF.max(left + HALF / 2.0);
+        let width = width.max(left + HALF / 3.0);
         let right = width - 2.0 * GAP;
-        let heading = Font::Bold.wrap(&self.title, width);
         let key = Font::Regular.wrap(self.key(), width);
 
-        let valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
+        let valid = self.boxes.iter().filter_map(|(.., values)| values.as_ref());
         let values = valid.flat_map(|values| values.0.iter().copied());
         let axis = Axis::fitted(&self.metric, values.chain([self.baseline]));
-        let top = LINE * heading.len() as f64 + GAP / 2.0;
+        let top = GAP / 2.0;
         let frame = Frame {
             left,
             right,
@@ -133,16 +126,15 @@ impl BoxPlot {
         let key_top = frame.bottom + TICK_LABELS + LINE + GAP / 2.0;
         let height = key_top + LINE * key.len() as f64;
         Figure::draw(&self.title, (width, height), |canvas| {
-            canvas.paragraph(&heading, 0.0, Font::Bold, INK);
             canvas.axes(&frame, Foot::Axis);
             let x = frame.x_of(self.baseline);
             canvas.dashes(&[(x, top), (x, frame.bottom)], SOFT, 0.9, &[4.0, 3.0]);
 
-            for (index, (name, values)) in self.boxes.iter().enumerate() {
+            for (index, (label, subject, values)) in self.boxes.iter().enumerate() {
                 let y = top + ROW * (index as f64 + 0.5);
                 let end = left - GAP - marker::COLUMN;
-                canvas.text(&labels[index], (end, y), HPos::Right, Font::Regular, INK);
-                let policy = look::of_policy(name);
+                canvas.text(label, (end, y), HPos::Right, Font::Regular, INK);
+                let policy = subject.policy_look();
                 if let Some(look) = policy {
                     look.draw_marker(canvas, (left - GAP - marker::COLUMN / 3.0, y));
                 }
@@ -184,9 +176,12 @@ mod tests {
             title: "20 traces".to_owned(),
             metric: "misses, %".to_owned(),
             baseline: 100.0,
-            boxes: vec![("arc".to_owned(), Some(twenty())), ("2q".to_owned(), None)],
+            boxes: vec![
+                ("arc".to_owned(), Subject::policy("arc"), Some(twenty())),
+                ("2q".to_owned(), Subject::policy("2q"), None),
+            ],
         };
-        let svg = plot.svg();
+        let svg = plot.figure(HALF).element();
         assert_eq!(svg.matches("<circle").count(), 4, "{svg}");
         assert_eq!(svg.matches("<rect").count(), 1, "{svg}");
         assert!(
@@ -204,9 +199,9 @@ mod tests {
                 title: "traces".to_owned(),
                 metric: "misses, %".to_owned(),
                 baseline: 100.0,
-                boxes: vec![("arc".to_owned(), Some(values))],
+                boxes: vec![("arc".to_owned(), Subject::policy("arc"), Some(values))],
             };
-            plot.svg()
+            plot.figure(HALF).element()
         };
         let parts =
             |traces| ["<circle", "Dots:", "p90", "maximum"].map(|part| svg(traces).contains(part));

@@ -30,6 +30,8 @@ const FONT_SIZE_DIVISOR: f64 = 1.24;
 const FAMILIES: &str = "Helvetica,Arial,'Liberation Sans','DejaVu Sans Condensed',sans-serif";
 /// The empty border around a figure.
 pub(crate) const MARGIN: f64 = 2.0;
+/// A word with more bytes may continue in the next line.
+const LONGEST_WORD: usize = 24;
 /// The length of a tick mark, and the height of the marks with their labels.
 const TICK: f64 = 3.0;
 pub(crate) const TICK_LABELS: f64 = 22.0;
@@ -151,10 +153,25 @@ impl Font {
                 Some(line) if self.width(&format!("{line} {word}")) <= width => {
                     *line += &format!(" {word}");
                 }
+                _ if word.len() > LONGEST_WORD => lines.extend(self.cut(word, width)),
                 _ => lines.push(word.to_owned()),
             }
         }
         lines
+    }
+
+    /// The pieces of a word that is longer than a line, such as a path.
+    fn cut(self, word: &str, width: f64) -> Vec<String> {
+        let mut pieces: Vec<String> = Vec::new();
+        for letter in word.chars() {
+            match pieces.last_mut() {
+                Some(piece) if self.width(&format!("{piece}{letter}")) <= width => {
+                    piece.push(letter)
+                }
+                _ => pieces.push(letter.into()),
+            }
+        }
+        pieces
     }
 
     fn style(self, colour: Colour) -> TextStyle<'static> {
@@ -362,9 +379,13 @@ impl Figure {
         self.svg(&format!("style=\"max-width:{most}px\""), 0.0)
     }
 
-    /// An element that is as wide as the page.
-    pub(crate) fn full_width_element(&self) -> String {
-        self.svg("", 0.0)
+    /// An element whose text is as large as that of a page, of 15 pixels. Where that does not fit, it shrinks only a little.
+    pub(crate) fn legible_element(&self) -> String {
+        let (least, width) = (self.size.0, (self.size.0 * 15.0 / FONT_SIZE).round());
+        self.svg(
+            &format!("style=\"width:{width}px;min-width:{least}px;max-width:100%\""),
+            0.0,
+        )
     }
 
     /// An SVG file with a white background.

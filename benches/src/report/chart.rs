@@ -1,6 +1,6 @@
 //! Line charts. Each series has its own marker or dashes, so that a chart can be read in greyscale.
 //!
-//! A series that is named after a policy or a server gets the published name and the look of it: see [`look`].
+//! A series that shows a policy or a server gets the look of it: see [`look`].
 //! Values have the units of the data. Lengths are pixels.
 
 use plotters::style::text_anchor::HPos;
@@ -10,7 +10,7 @@ pub(crate) use super::axis::{Axis, decades};
 use super::canvas::{
     Canvas, Figure, Font, Foot, Frame, INK, LINE, PAPER, Point, SOFT, TICK_LABELS,
 };
-use super::look::{self, Look};
+use super::look::{self, Look, Subject};
 
 /// The width of a full-width chart, and of a chart that fits beside another or into a column of a paper.
 pub(crate) const WIDE: f64 = 900.0;
@@ -28,8 +28,12 @@ const FEW_POINTS: usize = 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
+    /// Its text in the legend. Without one, it is not listed.
     pub(crate) name: String,
-    /// The index of the line's look, unless its name gives it one.
+    pub(crate) subject: Subject,
+    /// A dotted line has the look of the solid one with the same `colour`.
+    pub(crate) is_dotted: bool,
+    /// The index of the line's look, unless its subject gives it one.
     pub(crate) colour: usize,
     pub(crate) points: Vec<(f64, f64)>,
     /// The confidence interval at each point, if the points are medians.
@@ -37,6 +41,17 @@ pub(crate) struct Series {
 }
 
 impl Series {
+    pub(crate) fn new(name: &str, colour: usize, points: Vec<Point>) -> Self {
+        Self {
+            name: name.to_owned(),
+            subject: Subject::default(),
+            is_dotted: false,
+            colour,
+            points,
+            ranges: Vec::new(),
+        }
+    }
+
     /// Draws the line, the error bars and the markers. `turn` goes from 0 to 1 over the series of the chart.
     fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, look: Look, turn: f64) {
         let pieces = self.pieces(frame);
@@ -93,8 +108,10 @@ fn position(frame: &Frame, (x, y): (f64, f64)) -> Option<Point> {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
-    /// The heading of a file, and the text that screen readers use.
+    /// The heading on a page or in the documentation, and the text that screen readers use.
     pub(crate) title: String,
+    /// What tells it from the other charts of its block in the names of files.
+    pub(crate) name: String,
     /// The width with margins.
     pub(crate) width: f64,
     /// The height of the plot without margins.
@@ -114,6 +131,7 @@ impl Chart {
     pub(crate) fn new((width, height): (f64, f64), x: Axis, y: Axis, series: Vec<Series>) -> Self {
         Self {
             title: String::new(),
+            name: String::new(),
             width,
             height,
             x,
@@ -135,16 +153,33 @@ impl Chart {
 
     /// The figure with the title as its heading, unless the axis or the legend says the same.
     pub(crate) fn titled(&self) -> Figure {
-        let is_in_legend = |series: &Series| look::label(&series.name) == self.title;
+        let is_in_legend = |series: &Series| series.name == self.title;
         let is_repeated = self.title == self.y.title || self.series.iter().any(is_in_legend);
         let heading = if is_repeated { "" } else { &self.title };
         self.figure(heading)
     }
 
+    /// The figure without a heading, for a page or a paper that has its own.
+    pub(crate) fn untitled(&self, width: f64) -> Figure {
+        Self {
+            width,
+            ..self.clone()
+        }
+        .figure("")
+    }
+
+    pub(crate) fn has_points(&self) -> bool {
+        self.series
+            .iter()
+            .flat_map(|line| &line.points)
+            .any(|point| !point.1.is_nan())
+    }
+
     /// Draws, from top to bottom: the heading, the legend, the labels of the marks, the plot, and the notes.
     fn figure(&self, heading: &str) -> Figure {
         let entries = self.entries();
-        let legend = Legend::new(&entries, self.width);
+        let listed = Vec::from_iter(entries.iter().filter(|(name, _)| !name.is_empty()).cloned());
+        let legend = Legend::new(&listed, self.width);
         let width = self.width.max(legend.width());
         let heading = Font::Bold.wrap(heading, width);
         let legend_top = LINE * heading.len() as f64 + 2.0;
@@ -183,18 +218,13 @@ impl Chart {
 
     /// The label and the look of each series.
     pub(crate) fn entries(&self) -> Vec<(String, Look)> {
-        let lines = Vec::from_iter(
-            self.series
-                .iter()
-                .map(|one| (one.name.as_str(), one.colour)),
-        );
-        let labels = look::labels(&Vec::from_iter(lines.iter().map(|line| line.0)));
-        let mut looks = look::of_lines(&lines);
+        let labels = self.series.iter().map(|line| line.name.clone());
+        let mut looks = look::of_lines(&self.series);
         // A line that is alone needs no dashes, which would hide its details.
         if let [only] = &mut looks[..] {
             *only = only.with_dashes(0);
         }
-        labels.into_iter().zip(looks).collect()
+        labels.zip(looks).collect()
     }
 
     /// The plot at the top of the figure, with margins for the labels of the axes.
@@ -390,20 +420,15 @@ mod tests {
             marked: Vec::new(),
             label: plain,
         };
+        let series = vec![Series::new("name", 0, points)];
         Chart {
             title: "title".to_owned(),
-            width: HALF,
-            height: 100.0,
-            x: axis(false, (0.0, 10.0)),
-            y: axis(true, (1.0, 100.0)),
-            series: vec![Series {
-                name: "name".to_owned(),
-                colour: 0,
-                points,
-                ranges: Vec::new(),
-            }],
-            marks: Vec::new(),
-            notes: Vec::new(),
+            ..Chart::new(
+                (HALF, 100.0),
+                axis(false, (0.0, 10.0)),
+                axis(true, (1.0, 100.0)),
+                series,
+            )
         }
     }
 
@@ -452,7 +477,7 @@ mod tests {
         let in_grey = |colour| {
             let mut chart = chart(vec![]);
             chart.series.push(chart.series[0].clone());
-            chart.series[1].name = "belady".to_owned();
+            chart.series[1].subject = Subject::policy("belady");
             chart.series[0].colour = colour;
             chart.series[0].ranges = vec![(1.0, 1.0)];
             chart.svg().replace(&chart.entries()[0].1.colour.hex(), "")
@@ -461,14 +486,13 @@ mod tests {
     }
 
     #[test]
-    fn series_of_a_policy_has_its_name_and_look_whatever_its_index() {
+    fn series_of_a_policy_has_its_look_whatever_its_index() {
         let drawn = |colour| {
             let mut chart = chart(vec![(0.0, 1.0), (1.0, 2.0)]);
-            chart.series[0].name = "s3fifo".to_owned();
+            chart.series[0].subject = Subject::policy("s3fifo");
             chart.series[0].colour = colour;
             chart.svg()
         };
-        assert!(drawn(0).contains(">S3-FIFO<"));
         assert_eq!(drawn(0), drawn(13));
     }
 

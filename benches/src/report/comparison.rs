@@ -1,12 +1,14 @@
 //! Compares all systems in all scenarios by one metric, and makes the table that names the best system.
 
-use super::title::without_paths;
+use super::look;
+use super::style::{Legend, Style};
 use super::{INVALID, Table, number};
 use crate::measure::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 use crate::parameters::Scenario;
 use crate::record::row::GENERATOR_BOUND;
 use crate::record::{MetricKind, Row, Scale, Unit, distinct};
 use crate::server::Kind;
+use crate::server::variants::SERVER;
 
 /// The values of one metric for all systems in all scenarios.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +26,8 @@ pub(crate) struct Comparison {
 /// A measurement that has failed or is invalid.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Gap {
-    pub(crate) system: String,
+    /// As [`Score::columns`].
+    pub(crate) columns: Scenario,
     pub(crate) scenario: Scenario,
     pub(crate) reason: String,
 }
@@ -42,8 +45,10 @@ pub(crate) struct Line {
 pub(crate) struct Score {
     pub(crate) system: String,
     pub(crate) kind: Kind,
-    /// The compared parameters that apply to the system.
-    settings: Vec<String>,
+    /// The server, and the compared parameters that apply to the system.
+    pub(crate) columns: Scenario,
+    /// The label in figures, if it does not follow from the columns.
+    pub(crate) label: Option<String>,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
     pub(crate) stats: Stats,
@@ -59,8 +64,13 @@ pub(crate) struct Score {
 
 /// One comparison for each metric by which the systems are ranked; details get none.
 pub(crate) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
+    comparisons_for(rows, &Style::default())
+}
+
+/// Like [`comparisons`], and also for the details that the user wants drawn.
+pub(crate) fn comparisons_for(rows: &[Row], style: &Style) -> Vec<Comparison> {
     let metrics = rows.iter().flat_map(|row| &row.metrics);
-    let ranked = metrics.filter(|one| one.kind.is_ranked());
+    let ranked = metrics.filter(|one| one.kind.is_ranked() || style.asks_for(&one.label));
     let labels = distinct(ranked.map(|one| &one.label));
     let comparison = |label: &String| comparison_by(rows, label);
     labels.into_iter().filter_map(comparison).collect()
@@ -74,7 +84,8 @@ pub(crate) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
         Some(Score {
             system: row.system.clone(),
             kind: row.kind.clone(),
-            settings: row.settings.clone(),
+            columns: row.system_columns(),
+            label: None,
             values: values.clone(),
             stats: Stats::of(values.iter().copied()),
             interval: Interval::of_median(values),
@@ -95,7 +106,7 @@ pub(crate) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
     let gap = |row: &Row| {
         Some(Gap {
             reason: row.invalid.clone()?,
-            system: row.system.clone(),
+            columns: row.system_columns(),
             scenario: row.scenario.clone(),
         })
     };
@@ -127,20 +138,19 @@ impl Comparison {
         distinct(self.all_scores().map(|score| score.system.as_str()))
     }
 
-    /// The scenario of a line, for the title of a figure.
-    pub(crate) fn titled(&self, line: &Line) -> Scenario {
-        without_paths(
-            &line.scenario,
-            self.lines.iter().map(|other| &other.scenario),
-        )
+    pub(crate) fn legend<'a>(&self, style: &'a Style) -> Legend<'a> {
+        Legend::new(style, self.all_scores().map(|score| &score.columns))
     }
 
-    /// The names of the numeric parameters that any of the systems has.
-    pub(crate) fn setting_names(&self) -> Vec<String> {
-        let settings = self
-            .all_scores()
-            .flat_map(|score| score.numeric_settings().0);
-        distinct(settings.map(|(name, _)| name))
+    /// Makes figures show the names of the systems, for a caller that has chosen them for the reader.
+    pub(crate) fn labeled_by_name(mut self) -> Self {
+        let names = Vec::from_iter(self.all_scores().map(|score| score.system.as_str()));
+        let labels = look::with_policy_names(&names);
+        let scores = self.lines.iter_mut().flat_map(|line| &mut line.scores);
+        scores
+            .zip(labels)
+            .for_each(|(score, label)| score.label = Some(label));
+        self
     }
 
     /// How many times better the first score is than the second.
@@ -175,11 +185,8 @@ impl Comparison {
         let mut scores = line.scores.iter();
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
         let is_rival = |score: &&Score| {
-            score.kind == Kind::Peer
-                && score
-                    .settings
-                    .iter()
-                    .all(|setting| own.settings.contains(setting))
+            let settings = score.columns.only(|column| column != SERVER);
+            score.kind == Kind::Peer && settings.is_part_of(&own.columns)
         };
         if own.is_invalid
             || line
@@ -251,13 +258,8 @@ impl Comparison {
 }
 
 impl Score {
-    /// The compared parameters of the system that are numbers, such as `kin=0.1`.
-    pub(crate) fn numeric_settings(&self) -> Scenario {
-        let mut settings = Scenario::from(self.settings.clone());
-        settings
-            .0
-            .retain(|(_, value)| crate::parameters::number(value).is_some());
-        settings
+    pub(crate) fn server(&self) -> &str {
+        self.columns.given(SERVER).unwrap_or_default()
     }
 
     /// Why the value is only a lower bound.
@@ -281,7 +283,7 @@ impl Line {
 }
 
 /// Formats the median with its confidence interval.
-fn median_text(score: &Score) -> String {
+pub(super) fn median_text(score: &Score) -> String {
     if score.is_invalid {
         return INVALID.to_owned();
     }
@@ -324,9 +326,13 @@ mod tests {
             ("redis", "plain", 1.0),
             ("redis", "tls", 6.0),
         ];
-        let rows = variants.map(|(name, tls, us)| Row {
-            settings: vec![format!("tls={tls}")],
-            ..row("w=get", &format!("{name}-{tls}"), "us", &[us; MIN_ROUNDS])
+        let rows = variants.map(|(name, tls, us)| {
+            row(
+                "w=get",
+                &format!("{name} tls={tls}"),
+                "us",
+                &[us; MIN_ROUNDS],
+            )
         });
         let comparison = &comparisons(&rows)[0];
         assert_eq!(comparison.speedup(&comparison.lines[0]), Some(3.0));

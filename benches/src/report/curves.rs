@@ -2,17 +2,18 @@
 //! record.
 
 use super::chart::{Axis, Chart, HALF, Series, WIDE, decades, micros, plain, short};
-use super::comparison::{Comparison, Gap, Line, Score};
-use super::look::{self, PROJECTED, SATURATED};
+use super::comparison::{Comparison, Line, Score};
+use super::look::{GUIDE, Subject};
+use super::panels::{self, Cell, Panel, PanelLine, panels};
+use super::style::{Legend, Style, amount_of, byte_unit, is_meant};
 use super::title::without_paths;
 use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
-use crate::parameters::Scenario;
-use crate::record::row::TRACE;
+use crate::parameters::{AmountKind, Scenario};
 use crate::record::{Curve, Plot, Row, Scale, distinct};
 
 /// A parameter needs at least this many values to become the horizontal axis of a line chart.
-pub(crate) const POINTS: usize = 3;
+const POINTS: usize = 3;
 
 /// The parameter with the offered load.
 const RATE: &str = "rate";
@@ -20,146 +21,287 @@ const RATE: &str = "rate";
 /// An axis is logarithmic if its last value is at least this many times the first.
 const WIDE_RANGE: f64 = 20.0;
 
-/// Plots a comparison over the numeric parameter with the most values: a line for each system, and a chart for each
-/// combination of the other parameters. `None` if no parameter has enough values.
-pub(crate) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
-    let params = comparison.lines.first()?.scenario.0.iter();
-    let numbers = params.filter_map(|(param, _)| Some((param, numeric_values(comparison, param)?)));
-    let most = numbers.max_by_key(|(_, values)| values.len());
-    let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
-    let x = match axis_through(axis_title(param), values) {
-        x if param == RATE && !x.is_log => Axis::from_zero(&x.title, x.marked),
-        x => x,
-    };
+/// Plots a comparison over the column that the user has chosen, or else over the numeric parameter of the scenarios with the
+/// most values. `None` if bars suit it better.
+pub(crate) fn of_scenarios(comparison: &Comparison, style: &Style) -> Option<Vec<Chart>> {
+    let params = comparison
+        .lines
+        .first()?
+        .scenario
+        .pairs()
+        .map(|(param, _)| param);
+    if let Some(given) = &style.x {
+        let column = params
+            .chain(setting_names(comparison))
+            .find(|column| is_meant(given, column));
+        if let Some(column) = column {
+            return over(comparison, column, 2, style);
+        }
+    }
 
-    let others = distinct(
-        comparison
+    let values = |param: &str| {
+        let amounts = comparison
             .lines
             .iter()
-            .map(|line| line.scenario.only(|other| other != param)),
-    );
-    Some(
-        others
-            .iter()
-            .map(|others| chart_over(comparison, param, &x, others))
-            .collect(),
+            .map(|line| amount_of(param, line.scenario.given(param)?));
+        amounts
+            .collect::<Option<Vec<_>>>()
+            .map_or(0, |all| distinct(all).len())
+    };
+    let params = comparison
+        .lines
+        .first()?
+        .scenario
+        .pairs()
+        .map(|(param, _)| param);
+    let free = params.filter(|param| !style.places(param) && values(param) >= POINTS);
+    over(
+        comparison,
+        free.max_by_key(|param| values(param))?,
+        POINTS,
+        style,
     )
 }
 
-/// The different values of a parameter, sorted. `None` unless it is a number in every scenario.
-fn numeric_values(comparison: &Comparison, param: &str) -> Option<Vec<f64>> {
-    let mut values: Vec<f64> = comparison
-        .lines
-        .iter()
-        .map(|line| line.scenario.number(param))
-        .collect::<Option<_>>()?;
-    values.sort_by(f64::total_cmp);
-    Some(distinct(values))
+/// Plots a comparison over each setting of the systems that has enough numbers, such as `kin` of the policy `2q`.
+pub(crate) fn of_settings(comparison: &Comparison, style: &Style) -> Vec<Chart> {
+    let mut all = Vec::new();
+    for setting in
+        setting_names(comparison).filter(|setting| style.x.is_none() && !style.places(setting))
+    {
+        for mut chart in over(comparison, setting, POINTS, style).unwrap_or_default() {
+            chart.name = format!("{}, by {setting}", chart.name)
+                .trim_prefix(", ")
+                .to_owned();
+            all.push(chart);
+        }
+    }
+    all
 }
 
-/// The chart over `param` for the scenarios that have these values of the `others`.
-fn chart_over(comparison: &Comparison, param: &str, x: &Axis, others: &Scenario) -> Chart {
-    let is_shown = |scenario: &Scenario| scenario.only(|other| other != param) == *others;
-    let lines: Vec<_> = comparison
-        .lines
-        .iter()
-        .filter(|line| is_shown(&line.scenario))
-        .collect();
-    let title = comparison
-        .titled(lines[0])
-        .only(|other| other != param)
-        .short_name();
+fn setting_names(comparison: &Comparison) -> impl Iterator<Item = &str> {
+    let pairs = comparison
+        .all_scores()
+        .flat_map(|score| score.columns.pairs());
+    distinct(pairs.map(|(column, _)| column)).into_iter()
+}
 
-    let mut series = Vec::new();
-    let mut notes = Vec::new();
-    for (colour, system) in comparison.system_names().into_iter().enumerate() {
-        let whole = line_of(system, colour, lines.iter().copied(), system, param);
-        let gaps = comparison
-            .gaps
-            .iter()
-            .filter(|gap| gap.system == system && is_shown(&gap.scenario));
-        notes.extend(reason_for_end(&whole, param, gaps));
+/// A horizontal axis that shows the amounts of one kind that a column has.
+struct Across<'a> {
+    column: &'a str,
+    /// `None` if all its amounts belong together, as a size of 0 and sizes with a unit do.
+    kind: Option<AmountKind>,
+    /// The amount for which 1 stands.
+    unit: f64,
+    axis: Axis,
+}
 
-        let saturated: Vec<_> = lines
+impl<'a> Across<'a> {
+    /// An axis for each kind of value among `texts`. `None` unless all are amounts, and each axis has so many `points`.
+    fn all(column: &'a str, texts: &[&str], points: usize, style: &Style) -> Option<Vec<Self>> {
+        let amounts = texts
             .iter()
-            .filter(|line| {
-                line.score_of(system)
-                    .is_some_and(|score| score.is_saturated)
+            .map(|text| amount_of(column, text))
+            .collect::<Option<Vec<_>>>()?;
+        // A plain number counts bytes beside sizes, but objects in a cache.
+        let kind_of = |kind| (column == "cache" || kind == AmountKind::Percent).then_some(kind);
+
+        let axis_of = |kind: Option<AmountKind>| {
+            let own = amounts.iter().filter(|amount| kind_of(amount.kind) == kind);
+            let mut values = distinct(own.clone().map(|amount| amount.value));
+            values.sort_by(f64::total_cmp);
+            let (name, unit) = match own.map(|amount| amount.kind).max()? {
+                AmountKind::Percent => (Some("%"), 1.0),
+                AmountKind::Plain => (None, 1.0),
+                AmountKind::Bytes => {
+                    let (name, unit) = byte_unit(*values.iter().find(|&&bytes| bytes > 0.0)?);
+                    (Some(name), unit)
+                }
+            };
+
+            let values = Vec::from_iter(values.iter().map(|value| value / unit));
+            let axis = match axis_through(&style.axis_title(column, name), values) {
+                axis if column == RATE && !axis.is_log => Axis::from_zero(&axis.title, axis.marked),
+                axis => axis,
+            };
+            let count =
+                distinct(amounts.iter().filter(|amount| kind_of(amount.kind) == kind)).len();
+            (count >= points).then_some(Self {
+                column,
+                kind,
+                unit,
+                axis,
             })
-            .filter_map(|line| line.scenario.number(param))
-            .collect();
-        series.extend(dotted_where_saturated(whole, system, &saturated));
+        };
+        let kinds = distinct(amounts.iter().map(|amount| kind_of(amount.kind)));
+        kinds.into_iter().map(axis_of).collect()
     }
 
-    let size = match (param, title.as_str()) {
-        (RATE, "") => (WIDE, 240.0),
-        (RATE, _) => (HALF, 240.0),
-        _ => (HALF, 210.0),
-    };
-    let y = axis_of(comparison, &series);
-    Chart {
-        title,
-        notes,
-        ..Chart::new(size, x.clone(), y, series)
+    fn position(&self, text: &str) -> Option<f64> {
+        let amount = amount_of(self.column, text)?;
+        let is_own = self
+            .kind
+            .map_or(amount.kind != AmountKind::Percent, |kind| {
+                kind == amount.kind
+            });
+        is_own.then_some(amount.value / self.unit)
     }
 }
 
-/// Says why a line ends early, if one of the `gaps` of its system follows its last point.
-fn reason_for_end<'a>(
-    line: &Series,
-    param: &str,
-    gaps: impl Iterator<Item = &'a Gap>,
+/// A chart over `column` for each panel. `None` unless the column has so many different amounts.
+fn over(comparison: &Comparison, column: &str, points: usize, style: &Style) -> Option<Vec<Chart>> {
+    let panels = panels(comparison, style, Some(column));
+    let legend = Legend::new(style, panels::all_lines(&panels));
+    let lines = distinct(panels::all_lines(&panels));
+    let cells = panels
+        .iter()
+        .flat_map(|panel| &panel.lines)
+        .flat_map(|line| &line.cells);
+    let texts = distinct(cells.filter_map(|cell| cell.x.as_deref()));
+
+    let mut charts = Vec::new();
+    for x in Across::all(column, &texts, points, style).filter(|all| !all.is_empty())? {
+        for panel in panels.iter().filter(|panel| has_position(panel, &x)) {
+            let (mut series, mut notes) = (Vec::new(), Vec::new());
+            for line in &panel.lines {
+                let colour = lines
+                    .iter()
+                    .position(|columns| **columns == line.columns)
+                    .unwrap_or(0);
+                let label = legend.label(&line.columns);
+                notes.extend(reason_for_end(comparison, line, &x, &label));
+                series.extend(series_of(line, &x, &label, colour));
+            }
+            if series.iter().any(|line| line.is_dotted) {
+                series.push(Series::new("saturated", GUIDE, Vec::new()));
+            }
+
+            let y = axis_of(comparison, &series, style);
+            charts.push(Chart {
+                title: style.describe(&panel.columns),
+                name: panel.columns.short_name(),
+                notes,
+                ..Chart::new((HALF, 210.0), x.axis.clone(), y, series)
+            });
+        }
+    }
+    charts.retain(Chart::has_points);
+    Some(charts)
+}
+
+fn has_position(panel: &Panel<'_>, x: &Across<'_>) -> bool {
+    let mut cells = panel.lines.iter().flat_map(|line| &line.cells);
+    cells.any(|cell| {
+        cell.x
+            .as_deref()
+            .and_then(|text| x.position(text))
+            .is_some()
+    })
+}
+
+/// The line through the cells, which is dotted where they are saturated. A system that lacks the column gets a flat line.
+fn series_of(line: &PanelLine<'_>, x: &Across<'_>, label: &str, colour: usize) -> Vec<Series> {
+    let (mut points, mut flat) = (Vec::new(), Vec::new());
+    for Cell { x: text, score, .. } in &line.cells {
+        match text {
+            Some(text) => points.extend(x.position(text).map(|at| Point::of(at, score))),
+            None => flat.extend([x.axis.range.0, x.axis.range.1].map(|end| Point::of(end, score))),
+        }
+    }
+
+    // Joined runs can have a system both with and without a setting.
+    let flat_label = if points.is_empty() {
+        label.to_owned()
+    } else {
+        format!("{label} (default)")
+    };
+    let mut all = Vec::new();
+    for (label, mut points) in [(label, points), (flat_label.trim_start(), flat)] {
+        points.sort_by(|one, other| one.x.total_cmp(&other.x));
+        let is_dotted = Vec::from_iter(
+            points
+                .iter()
+                .map(|point| point.is_saturated && !point.y.is_nan()),
+        );
+        if !points.is_empty() {
+            let whole = Series {
+                subject: Subject::of(&line.columns),
+                ..through(label, colour, points)
+            };
+            all.extend(partly_dotted(whole, &is_dotted));
+        }
+    }
+    all
+}
+
+/// Says why a line ends early, if a measurement of its system has failed after its last point.
+fn reason_for_end(
+    comparison: &Comparison,
+    line: &PanelLine<'_>,
+    x: &Across<'_>,
+    label: &str,
 ) -> Option<String> {
-    let last = line.points.iter().rfind(|point| !point.1.is_nan())?.0;
-    let (_, gap) = gaps
-        .filter_map(|gap| Some((gap.scenario.number(param)?, gap)))
-        .filter(|&(x, _)| x > last)
-        .min_by(|one, other| one.0.total_cmp(&other.0))?;
-    let (value, reason) = (gap.scenario.given(param)?, gap.reason.lines().next()?);
+    let valid = line.cells.iter().filter(|cell| !cell.score.is_invalid);
+    let (end, last) = valid
+        .filter_map(|cell| Some((x.position(cell.x.as_deref()?)?, cell)))
+        .max_by(|one, other| one.0.total_cmp(&other.0))?;
+
+    let rest = |columns: &Scenario| columns.only(|column| column != x.column);
+    let later = comparison.gaps.iter().filter_map(|gap| {
+        let columns = gap.columns.and(&gap.scenario);
+        let value = columns.given(x.column)?.to_owned();
+        let at = x.position(&value).filter(|&at| at > end)?;
+        (rest(&columns) == rest(&last.score.columns.and(last.scenario))).then_some((at, value, gap))
+    });
+    let (_, value, gap) = later.min_by(|one, other| one.0.total_cmp(&other.0))?;
+    let subject = if label.is_empty() {
+        "There is"
+    } else {
+        &format!("{label} has")
+    };
     Some(format!(
-        "{} has no result from {param}={value} on: {reason}",
-        look::label(&gap.system)
+        "{subject} no result from {}={value} on: {}",
+        x.column,
+        gap.reason.lines().next()?
     ))
 }
 
-/// The line of `system`, and a dotted one that replaces it around the `saturated` positions, if it has any.
-fn dotted_where_saturated(mut solid: Series, system: &str, saturated: &[f64]) -> Vec<Series> {
-    let is_dotted = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
-    if !solid.points.iter().any(is_dotted) {
+/// The line, and a dotted one that replaces it around the points that `is_dotted` marks, if there are any.
+fn partly_dotted(mut solid: Series, is_dotted: &[bool]) -> Vec<Series> {
+    if !is_dotted.contains(&true) {
         return vec![solid];
     }
 
     let mut dotted = Series {
-        name: format!("{system}{SATURATED}"),
+        name: String::new(),
+        is_dotted: true,
         ..solid.clone()
     };
-    for (index, point) in dotted.points.iter_mut().enumerate() {
-        // The dots begin at the neighbours of a saturated point.
-        let mut around = solid
-            .points
-            .iter()
-            .take(index + 2)
-            .skip(index.saturating_sub(1));
-        if !around.any(is_dotted) {
-            point.1 = f64::NAN;
+    for index in 0..is_dotted.len() {
+        // The dots begin at the neighbours of such a point.
+        if !is_dotted[index.saturating_sub(1)..is_dotted.len().min(index + 2)].contains(&true) {
+            dotted.points[index].1 = f64::NAN;
         }
-    }
-    for point in solid.points.iter_mut().filter(|point| is_dotted(point)) {
-        point.1 = f64::NAN;
+        if is_dotted[index] {
+            solid.points[index].1 = f64::NAN;
+        }
     }
     vec![solid, dotted]
 }
 
 /// The vertical axis. It is logarithmic if the metric asks for that, or is a time with a wide range.
-fn axis_of(comparison: &Comparison, series: &[Series]) -> Axis {
+fn axis_of(comparison: &Comparison, series: &[Series], style: &Style) -> Axis {
+    let title = style
+        .label_of(&comparison.label)
+        .unwrap_or(&comparison.label);
     let values = drawn_values(series);
     let Stats { low, high, .. } = Stats::of(values.iter().copied());
     let is_wide = comparison.unit.is_time() && high >= WIDE_RANGE * low;
     match decades(values.iter().copied()) {
         Some(range) if low > 0.0 && (is_wide || comparison.scale == Scale::Logarithmic) => {
-            logarithmic(&comparison.label, range)
+            logarithmic(title, range)
         }
-        _ => Axis::fitted(&comparison.label, values),
+        _ => Axis::fitted(title, values),
     }
 }
 
@@ -167,9 +309,10 @@ fn axis_of(comparison: &Comparison, series: &[Series]) -> Axis {
 fn axis_through(title: &str, values: Vec<f64>) -> Axis {
     let first = values[0];
     let last = values[values.len() - 1];
+    let least_positive = values.iter().find(|&&value| value > 0.0);
     Axis {
         title: title.to_owned(),
-        is_log: first > 0.0 && last / first >= WIDE_RANGE,
+        is_log: first >= 0.0 && least_positive.is_some_and(|least| last / least >= WIDE_RANGE),
         range: (first, last),
         marked: values,
         label: |value| {
@@ -179,85 +322,6 @@ fn axis_through(title: &str, values: Vec<f64>) -> Axis {
                 short(value)
             }
         },
-    }
-}
-
-/// Plots a comparison over each parameter of the systems that has enough values, such as `kin` of the policy `2q`: a
-/// chart for each scenario. `common` has the parameters that all scenarios share. `title` names a scenario.
-pub(crate) fn of_sweeps(
-    comparison: &Comparison,
-    common: &Scenario,
-    title: impl Fn(Scenario) -> String,
-) -> Vec<Chart> {
-    let mut charts = Vec::new();
-    for param in comparison.setting_names() {
-        for line in &comparison.lines {
-            let value = |score: &Score| score.numeric_settings().number(&param);
-            let mut values = distinct(line.scores.iter().filter_map(value));
-            if values.len() < POINTS {
-                continue;
-            }
-            values.sort_by(f64::total_cmp);
-
-            let mut scenario = without_paths(&common.only(|other| other == TRACE), [].iter());
-            scenario.0.extend(comparison.titled(line).0);
-
-            let x = axis_through(&format!("parameter {param}"), values);
-            let series = lines_of_sweep(line, &param, x.range);
-            let title = format!("{}, by {param}", title(scenario));
-            let y = axis_of(comparison, &series);
-            charts.push(Chart {
-                title: title.trim_start_matches(", ").to_owned(),
-                ..Chart::new((HALF, 210.0), x, y, series)
-            });
-        }
-    }
-    charts
-}
-
-/// Joins the systems that differ only in `param` into one line. A system without that parameter gets a flat line
-/// across `range`, with its marker at both ends.
-fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64)) -> Vec<Series> {
-    let setting = format!("{param}=");
-    let name_of = |score: &Score| {
-        let words = score
-            .system
-            .split(' ')
-            .filter(|word| !word.starts_with(&setting));
-        Vec::from_iter(words).join(" ")
-    };
-
-    let mut series = Vec::new();
-    let mut references = Vec::new();
-    for name in distinct(line.scores.iter().map(name_of)) {
-        // Joined runs can have a policy both with and without the parameter.
-        let mut points = Vec::new();
-        for score in line.scores.iter().filter(|score| name_of(score) == name) {
-            let at = |x| Point::new(x, score.stats.median, score.error_bar(), score.is_invalid);
-            match score.numeric_settings().number(param) {
-                Some(value) => points.push(at(value)),
-                None => references.push((name.clone(), vec![at(range.0), at(range.1)])),
-            }
-        }
-        if !points.is_empty() {
-            series.push(through(&name, series.len(), points));
-        }
-    }
-
-    for (name, ends) in references {
-        series.push(through(&name, series.len(), ends));
-    }
-    series
-}
-
-/// The title of an axis that shows a parameter, with its unit.
-fn axis_title(param: &str) -> &str {
-    match param {
-        RATE => "offered load, requests/s",
-        "idle" => "idle connections",
-        "pipeline" => "pipeline depth, requests",
-        "bytes" => "value size, bytes",
-        other => other,
     }
 }
 
@@ -281,13 +345,27 @@ pub(crate) fn all_in_one(
     let mut series = Vec::new();
     for others in distinct(lines().map(rest)) {
         for system in &systems {
+            let first = comparison
+                .all_scores()
+                .find(|score| score.system == *system)?;
+            let label = first.label.as_deref().unwrap_or(system);
             let name = match (others.as_str(), systems.len()) {
-                ("", _) => (*system).to_owned(),
+                ("", _) => label.to_owned(),
                 (_, 1) => others.clone(),
-                _ => format!("{system}, {others}"),
+                _ => format!("{label}, {others}"),
             };
             let selected = lines().filter(|line| rest(line) == others);
-            series.push(line_of(&name, series.len(), selected, system, param));
+            let point = |line: &Line| {
+                Some(Point::of(
+                    line.scenario.number(param)?,
+                    line.score_of(system)?,
+                ))
+            };
+            let whole = through(&name, series.len(), selected.filter_map(point).collect());
+            series.push(Series {
+                subject: Subject::of(&first.columns),
+                ..whole
+            });
         }
     }
 
@@ -296,7 +374,7 @@ pub(crate) fn all_in_one(
         y = logarithmic(&comparison.label, decades(drawn_values(&series))?);
     }
     let x = Axis {
-        title: axis_title(param).to_owned(),
+        title: Style::default().axis_title(param, None),
         is_log: log_x,
         range: (first, last),
         marked: values,
@@ -326,27 +404,6 @@ fn logarithmic(title: &str, range: (f64, f64)) -> Axis {
     Axis::logarithmic(title, range, |value| thousands(&plain(value)))
 }
 
-/// The line of one system through `lines`, along the parameter `param`.
-fn line_of<'a>(
-    name: &str,
-    colour: usize,
-    lines: impl Iterator<Item = &'a Line>,
-    system: &str,
-    param: &str,
-) -> Series {
-    let point = |line: &'a Line| {
-        let score = line.score_of(system)?;
-        let x = line.scenario.number(param)?;
-        Some(Point::new(
-            x,
-            score.stats.median,
-            score.error_bar(),
-            score.is_invalid,
-        ))
-    };
-    through(name, colour, lines.filter_map(point).collect())
-}
-
 /// A median with its error bar.
 #[derive(Clone, Copy, Debug)]
 struct Point {
@@ -354,12 +411,25 @@ struct Point {
     /// Not a number if the measurement is invalid. The line then has a gap.
     y: f64,
     error_bar: (f64, f64),
+    is_saturated: bool,
 }
 
 impl Point {
     fn new(x: f64, y: f64, error_bar: (f64, f64), is_invalid: bool) -> Self {
         let y = if is_invalid { f64::NAN } else { y };
-        Self { x, y, error_bar }
+        Self {
+            x,
+            y,
+            error_bar,
+            is_saturated: false,
+        }
+    }
+
+    fn of(x: f64, score: &Score) -> Self {
+        Self {
+            is_saturated: score.is_saturated,
+            ..Self::new(x, score.stats.median, score.error_bar(), score.is_invalid)
+        }
     }
 }
 
@@ -372,15 +442,17 @@ fn through(name: &str, colour: usize, mut points: Vec<Point>) -> Series {
         invalid => format!("{name} ({invalid} {INVALID})"),
     };
     Series {
-        name,
-        colour,
-        points: points.iter().map(|point| (point.x, point.y)).collect(),
         ranges: points.iter().map(|point| point.error_bar).collect(),
+        ..Series::new(
+            name.trim_start(),
+            colour,
+            points.iter().map(|point| (point.x, point.y)).collect(),
+        )
     }
 }
 
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
-pub(crate) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
+pub(crate) fn of_benchmark(rows: &[Row], style: &Style) -> Vec<(String, Vec<Chart>)> {
     // Each curve with its row, and with the plot and the scenario that select its group of charts.
     let mut curves = Vec::new();
     for row in rows {
@@ -393,21 +465,27 @@ pub(crate) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
         }
     }
 
-    let systems = distinct(rows.iter().map(|row| &row.system));
+    let systems = distinct(rows.iter().map(Row::system_columns));
+    let legend = Legend::new(style, &systems);
     let group = |key: &(&Plot, Scenario)| {
         let mut all = Vec::new();
-        for (colour, &system) in systems.iter().enumerate() {
+        for (colour, system) in systems.iter().enumerate() {
             for is_computed in [true, false] {
                 let own = curves.iter().filter(|(row, curve, group_key)| {
-                    row.system == *system && group_key == key && curve.is_computed == is_computed
+                    group_key == key
+                        && curve.is_computed == is_computed
+                        && row.system_columns() == *system
                 });
                 let parts: Vec<_> = own.collect();
                 let points = parts
                     .iter()
                     .flat_map(|(row, curve, _)| points_of(curve, row.invalid.is_some()));
-                let mut line = through(system, colour, points.collect());
+                let mut line = through(&legend.label(system), colour, points.collect());
+                (line.subject, line.is_dotted) = (Subject::of(system), is_computed);
                 if is_computed {
-                    line.name += PROJECTED;
+                    line.name = format!("{}, projected", line.name)
+                        .trim_prefix(", ")
+                        .to_owned();
                 }
                 if is_computed || line.points.len() > parts.len() {
                     line.ranges.clear();
@@ -478,11 +556,11 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
 
     let chart = |title: &str, height, series: &[Series]| Chart {
         title: title.to_owned(),
+        name: title.to_owned(),
         ..Chart::new((WIDE, height), x.clone(), y.clone(), series.to_vec())
     };
     if plot.is_apart {
-        let alone =
-            |line: &Series| chart(&look::label(&line.name), 110.0, std::slice::from_ref(line));
+        let alone = |line: &Series| chart(&line.name, 110.0, std::slice::from_ref(line));
         return lines.iter().map(alone).collect();
     }
     if lines.is_empty() {
@@ -496,6 +574,7 @@ mod tests {
     use super::*;
     use crate::record::row::row;
     use crate::report::comparison::comparisons;
+    use crate::report::style::style;
 
     fn charts(clients: &[u32]) -> Option<Vec<Chart>> {
         let scenarios = ["get", "set"].iter().flat_map(|name| {
@@ -506,7 +585,7 @@ mod tests {
         let rows: Vec<Row> = scenarios
             .map(|scenario| row(&scenario, "epoll", "us", &[1.0, 2.0, 2.0, 2.0, 3.0]))
             .collect();
-        of_comparison(&comparisons(&rows)[0])
+        of_scenarios(&comparisons(&rows)[0], &Style::default())
     }
 
     #[test]
@@ -537,12 +616,15 @@ mod tests {
         let points = [("rate=1k", 20.0), ("rate=2k", 50.0), ("rate=3k", 9e4)];
         let mut rows = points.map(|(rate, us)| row(rate, "a", "p99 latency, us", &[us]));
         rows[2].put(crate::record::row::SATURATED_ROUNDS, 1.0);
-        let chart = of_comparison(&comparisons(&rows)[0]).unwrap().remove(0);
+        let chart = of_scenarios(&comparisons(&rows)[0], &Style::default())
+            .unwrap()
+            .remove(0);
         assert_eq!((chart.y.is_log, chart.y.range), (true, (10.0, 1e5)));
         let drawn = |line: &Series| format!("{}: {:?}", line.name, line.points);
         let expected = [
-            "a: [(1000.0, 20.0), (2000.0, 50.0), (3000.0, NaN)]",
-            "a, saturated: [(1000.0, NaN), (2000.0, 50.0), (3000.0, 90000.0)]",
+            ": [(1000.0, 20.0), (2000.0, 50.0), (3000.0, NaN)]",
+            ": [(1000.0, NaN), (2000.0, 50.0), (3000.0, 90000.0)]",
+            "saturated: []",
         ];
         assert_eq!(Vec::from_iter(chart.series.iter().map(drawn)), expected);
     }
@@ -556,7 +638,7 @@ mod tests {
                 rows.push(row(&scenario, "lru", "hit ratio, %", &[least + size]));
             }
         }
-        let charts = of_comparison(&comparisons(&rows)[0]).unwrap();
+        let charts = of_scenarios(&comparisons(&rows)[0], &Style::default()).unwrap();
         let ranges = charts
             .iter()
             .map(|chart| (chart.y.range.0.round(), chart.y.range.1.round()));
@@ -572,7 +654,7 @@ mod tests {
         ] {
             let rows = [("n=1", 2.0), ("n=2", 3.0), ("n=3", last)]
                 .map(|(scenario, value)| row(scenario, "a", label, &[value]));
-            let charts = of_comparison(&comparisons(&rows)[0]).unwrap();
+            let charts = of_scenarios(&comparisons(&rows)[0], &Style::default()).unwrap();
             assert_eq!(charts[0].y.is_log, is_log, "{label} {last}");
         }
     }
@@ -593,8 +675,99 @@ mod tests {
             rows[0].draw_curve(&plot, false, vec![(1.0, value)]);
             rows[1].draw_curve(&plot, false, vec![(value, value)]);
         }
-        let line = &of_benchmark(&rows)[0].1[0].series[0];
+        let line = &of_benchmark(&rows, &Style::default())[0].1[0].series[0];
         assert_eq!(line.points, [(1.0, 8.0), (8.0, 8.0)]);
         assert_eq!(line.ranges, [(7.0, 9.0), (8.0, 8.0)]);
+    }
+
+    /// Each chart as its name, the title of its axis, and its lines.
+    fn outline(options: &str, rows: &[Row]) -> Vec<String> {
+        let (comparison, style) = (&comparisons(rows)[0], style(options));
+        let charts = of_scenarios(comparison, &style)
+            .unwrap_or_default()
+            .into_iter();
+        let text = |chart: Chart| {
+            let lines = chart
+                .series
+                .iter()
+                .map(|line| format!("{} ({})", line.name, line.points.len()));
+            format!(
+                "{} | {} | {}",
+                chart.name,
+                chart.x.title,
+                Vec::from_iter(lines).join("; ")
+            )
+        };
+        charts
+            .chain(of_settings(comparison, &style))
+            .map(text)
+            .collect()
+    }
+
+    #[test]
+    fn user_chooses_the_axis_the_lines_and_the_panels() {
+        let mut rows = Vec::new();
+        for (delay, tls) in [(0, "no"), (0, "yes"), (5, "no"), (5, "yes")] {
+            rows.extend([1, 2, 4].map(|count| {
+                row(
+                    &format!("delay={delay}"),
+                    &format!("io-threads={count} tls={tls}"),
+                    "us",
+                    &[1.0],
+                )
+            }));
+        }
+        #[rustfmt::skip]
+        let cases: [(&str, &[&str]); 3] = [
+            ("", &["delay 0, by io-threads | I/O threads | no TLS (3); TLS (3)", "delay 5, by io-threads | I/O threads | no TLS (3); TLS (3)"]),
+            ("--x io_threads --lines delay --panels tls --label io-threads=Threads", &[
+                "no | Threads | one-way delay 0 ms (3); one-way delay 5 ms (3)",
+                "yes | Threads | one-way delay 0 ms (3); one-way delay 5 ms (3)"]),
+            ("--x delay --panels io-threads", &[
+                "io-threads 1 | one-way delay, ms | no TLS (2); TLS (2)", "io-threads 2 | one-way delay, ms | no TLS (2); TLS (2)",
+                "io-threads 4 | one-way delay, ms | no TLS (2); TLS (2)"]),
+        ];
+        for (options, expected) in cases {
+            assert_eq!(outline(options, &rows), expected);
+        }
+    }
+
+    #[test]
+    fn exponents_sizes_and_a_wide_range_from_zero_get_fitting_axes() {
+        for (column, values, title, is_log, middle) in [
+            (
+                "distribution",
+                ["uniform", "zipf:0.5", "zipf:1"],
+                "Zipf exponent",
+                false,
+                0.5,
+            ),
+            (
+                "maxmemory",
+                ["0", "512mb", "1gb"],
+                "memory limit, MiB",
+                false,
+                512.0,
+            ),
+            ("idle", ["0", "100", "2k"], "idle connections", true, 100.0),
+        ] {
+            let rows = values.map(|value| row(&format!("{column}={value}"), "a", "us", &[1.0]));
+            let x = of_scenarios(&comparisons(&rows)[0], &Style::default())
+                .unwrap()
+                .remove(0)
+                .x;
+            assert_eq!(
+                (x.title.as_str(), x.is_log, x.fraction(0.0)),
+                (title, is_log, Some(0.0))
+            );
+            assert!(x.fraction(middle) > Some(0.3), "{x:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_rows_alone_give_no_chart() {
+        let mut rows = ["n=1", "n=2", "n=3"].map(|scenario| row(scenario, "a", "us", &[1.0]));
+        rows.iter_mut().for_each(|row| row.invalidate("errors"));
+        assert!(outline("", &rows).is_empty());
     }
 }

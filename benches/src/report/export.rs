@@ -1,20 +1,20 @@
 //! The results as files for a paper: charts as SVG and PDF, tables as CSV and LaTeX, and histograms.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::bars::{self, Titles};
-use super::blocks::{Block, blocks, common_parameters, common_variant, shortened};
+use super::bars;
+use super::blocks::{Block, blocks, shortened};
 use super::canvas::Figure;
 use super::chart::HALF;
 use super::screen::Screen;
-use super::title::without_paths;
 use super::{
-    Table, capital, lessons, overview, pdf, percentiles, timeline, write_bytes, write_text,
+    Table, lessons, long_table, overview, pdf, percentiles, timeline, write_bytes, write_text,
 };
 use crate::escape::for_spreadsheet;
-use crate::record::row::TRACE;
 use crate::record::{Record, Section};
 
 /// The tallest plot in a figure that is one column wide, in pixels.
@@ -22,6 +22,9 @@ const HEIGHT: f64 = 190.0;
 
 /// The most lines of bars and titles in one figure. More would not fit on a page.
 const MAX_ROWS: usize = 42;
+
+/// The bytes of a title that the name of a file keeps.
+const LONGEST_NAME: usize = 160;
 
 /// The file with the warning about an unoptimized build. CSV has no comments that could carry it.
 const WARNING_FILE: &str = "UNOPTIMIZED.txt";
@@ -36,6 +39,12 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
         None => {}
     }
 
+    let path = folder.join(long_table::FILE);
+    let written = std::fs::File::create(&path)
+        .map_err(Into::into)
+        .and_then(|file| long_table::write(record, file));
+    written.with_context(|| format!("writing {}", path.display()))?;
+
     for experiment in lessons::experiments(record).unwrap_or_default() {
         if let Some((name, figure)) = experiment.chart_file() {
             let stamp = stamp_of(record, experiment.section, &name);
@@ -43,15 +52,14 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
         }
     }
 
-    let mut taken = Vec::new();
+    let mut taken = HashSet::new();
     for section in &record.sections {
         for (title, ending, text) in files_with_conditions(record, section) {
             let mut name = file_name(&format!("{} {title}", section.name));
             // Sections can have the same name, and titles can differ only in punctuation.
-            while taken.contains(&(name.clone(), ending)) {
+            while !taken.insert((name.clone(), ending)) {
                 name.push('_');
             }
-            taken.push((name.clone(), ending));
             write_file(&folder.join(format!("{name}.{ending}")), &text)?;
         }
     }
@@ -119,14 +127,6 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
         let text = figure.stamped(stamp(&name)).file();
         (name, "svg", text)
     };
-    // A heading names the subject and the metric, so that no two figures have the same.
-    let subject = match without_paths(&common_parameters(section), [].iter()).given(TRACE) {
-        Some(trace) => trace.to_owned(),
-        None => capital(&section.title),
-    };
-
-    let variant = common_variant(section).map_or(String::new(), |name| format!(" ({name})"));
-
     let mut files = Vec::new();
     for (name, table) in (section.facts().exported)(section) {
         files.push((name.to_owned(), "csv", csv(&table)));
@@ -138,10 +138,10 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
     });
     let rows = shortened(section).0;
     let distributions = Block {
-        charts: percentiles::charts(&rows),
+        charts: percentiles::charts(&rows, &section.style()),
         ..Block::new("latency distribution", None)
     };
-    for block in side_by_side
+    for mut block in side_by_side
         .into_iter()
         .chain(blocks(section))
         .chain([distributions])
@@ -154,6 +154,10 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
             files.push((title.clone(), "tex", latex));
         }
 
+        // A paper has its own captions, so only a figure with several groups names them.
+        if let [only] = &mut block.bars[..] {
+            only.title.clear();
+        }
         let lines = block.bars.iter().map(|group| group.bars.len() + 2).max();
         let groups_per_file = (MAX_ROWS / lines.unwrap_or(1)).max(1);
         for (groups, part) in block.bars.chunks(groups_per_file).zip(1..) {
@@ -162,31 +166,18 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
             } else {
                 format!("{title} part {part}")
             };
-            let titles = Titles {
-                heading: &format!("{subject}: {name}{variant}"),
-                about: "",
-                axis: title,
-            };
-            let figure = bars::figure(titles, groups, HALF);
-            files.push(svg(name, figure));
+            files.push(svg(name, bars::of_metric(&block.axis, groups, HALF)));
         }
         for plot in &block.boxes {
-            files.push(svg(format!("{title} {}", plot.name), plot.figure()));
+            files.push(svg(format!("{title} {}", plot.name), plot.figure(HALF)));
         }
         if let Some(timeline) = &block.timeline {
             files.push(svg(title.clone(), timeline::figure(title, timeline)));
         }
 
         for mut chart in block.charts {
-            let name = format!("{title} {}", chart.title);
-            chart.title = match chart.title.as_str() {
-                "" => format!("{subject}: {title}"),
-                own if own == title => block.caption.clone(),
-                own => format!("{own}: {title}"),
-            } + &variant;
-            chart.width = HALF;
             chart.height = chart.height.min(HEIGHT);
-            files.push(svg(name, chart.titled()));
+            files.push(svg(format!("{title} {}", chart.name), chart.untitled(HALF)));
         }
     }
 
@@ -197,11 +188,17 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
     files
 }
 
-/// The words of a title, joined by hyphens.
+/// The words of a title, joined by hyphens. A checksum replaces the end of a name that a file system might refuse.
 pub(crate) fn file_name(title: &str) -> String {
     let words = title.split(|letter: char| !letter.is_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    words.join("-").to_lowercase()
+    let mut name = words.join("-").to_lowercase();
+    if name.len() > LONGEST_NAME {
+        let checksum = xxh3_64(title.as_bytes()) >> 32;
+        name.truncate(name.floor_char_boundary(LONGEST_NAME));
+        name += &format!("-{checksum:08x}");
+    }
+    name
 }
 
 fn csv(table: &Table) -> String {
@@ -219,6 +216,29 @@ fn csv(table: &Table) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// A letter as pdfLaTeX can set it without a package. That knows accented Latin letters, and Greek ones in formulas.
+fn latex_letter(letter: char) -> String {
+    const GREEK: &str = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi o pi rho varsigma sigma tau \
+        upsilon phi chi psi omega";
+    const GREEK_CAPITALS: &str =
+        "A B Gamma Delta E Z H Theta I K Lambda M N Xi O Pi P - Sigma T Upsilon Phi X Psi Omega";
+
+    let nth = |names: &'static str, first: char| {
+        names
+            .split(' ')
+            .nth((letter as usize).checked_sub(first as usize)?)
+    };
+    // The default font encoding lacks eth and thorn.
+    let is_latin =
+        matches!(letter, '\u{c0}'..='\u{ff}') && !"\u{d0}\u{de}\u{f0}\u{fe}".contains(letter);
+    match nth(GREEK, '\u{3b1}').or(nth(GREEK_CAPITALS, '\u{391}')) {
+        _ if letter.is_ascii() || is_latin => letter.to_string(),
+        Some(name) if name.len() == 1 => name.to_owned(),
+        Some(name) => format!("$\\{name}$"),
+        None => format!("{{[U+{:04X}]}}", u32::from(letter)),
+    }
+}
+
 /// Formats a table as a LaTeX `tabular` that needs no package, with `comments` above it.
 fn latex(table: &Table, comments: &[&str]) -> String {
     let letter = |letter: char| match letter {
@@ -228,7 +248,7 @@ fn latex(table: &Table, comments: &[&str]) -> String {
         '<' | '>' | '|' => format!("${letter}$"),
         // LaTeX would read these characters as arguments of the line break that ends the previous row.
         '[' | '*' => format!("{{{letter}}}"),
-        other => other.to_string(),
+        other => latex_letter(other),
     };
     let line = |row: &Vec<String>| {
         let cells = row.iter().map(|cell| cell.chars().map(letter).collect());
@@ -271,8 +291,8 @@ mod tests {
     #[test]
     fn csv_has_exact_values_and_latex_the_table_of_the_page() {
         let files = files_of(&["1k"]);
-        let csv = "row,trace,cache,system,median,lowest,highest,rounds,CI low,CI high,valid\n\
-            \"a_\"\"b\"\",c\",\"a_\"\"b\"\",c\",1000,R&D,2.03125,1.5,3.5,3,,,true\n";
+        let csv = "row,trace,cache,system,median,lowest,highest,rounds,CI low,CI high,valid,mark,server\n\
+            \"a_\"\"b\"\",c\",\"a_\"\"b\"\",c\",1000,R&D,2.03125,1.5,3.5,3,,,true,,R&D\n";
         assert_eq!(files[0], ("hits, %".to_owned(), "csv", csv.to_owned()));
         let latex = "% hits, %\n% dovetail-bench compare\n\\begin{tabular}{lr}\n\\hline\n & R\\&D \\\\\n\\hline\n\
             a\\_\"b\",c & 2.03 \\\\\n\\hline\n\\end{tabular}\n";
@@ -284,14 +304,12 @@ mod tests {
     }
 
     #[test]
-    fn heading_names_what_all_systems_share() {
-        let rows = ["dovetail-tls-epoll", "dovetail-tls-poll"];
-        let section = Section {
-            rows: rows.map(|name| row("w=get", name, "us", &[1.0])).into(),
-            ..Section::default()
-        };
-        let svg = files(&section, |_| None).remove(2).2;
-        assert!(svg.contains("us (tls)"), "{svg}");
+    fn own_text_fits_into_the_name_of_a_file_and_into_latex() {
+        let [one, other] = ["1", "2"].map(|end| file_name(&("\u{3b1} x".repeat(200) + end)));
+        assert!(one.len() < 200 && one != other, "{one}");
+
+        let table = Table::new(&["\u{3b1}\u{391}\u{3a9}\u{e9}\u{4e2d}"]);
+        assert!(latex(&table, &[]).contains("$\\alpha$A$\\Omega$\u{e9}{[U+4E2D]} \\\\"));
     }
 
     #[test]
@@ -345,10 +363,21 @@ mod tests {
     }
 
     #[test]
-    fn heading_of_a_figure_names_its_metric() {
-        for sizes in [&["1"][..], &["1k", "3k", "10k"]] {
-            let svg = files_of(sizes).remove(2).2;
-            assert!(svg.contains(": hits, %<"), "{svg}");
+    fn figure_has_no_title() {
+        let pair = |clients| {
+            ["hz=1", "hz=2"]
+                .map(|system| row(&format!("w=get clients={clients}"), system, "us", &[1.0]))
+        };
+        for counts in [&[1][..], &[1, 2, 3]] {
+            let section = Section {
+                rows: counts.iter().flat_map(pair).collect(),
+                ..Section::default()
+            };
+            let svg = files(&section, |_| None).remove(2).2;
+            assert!(
+                !svg.contains("bold") && svg.contains(">timer frequency 2 Hz<"),
+                "{svg}"
+            );
         }
     }
 

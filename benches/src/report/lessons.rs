@@ -11,6 +11,7 @@ use super::blocks::{self, shortened};
 use super::chart::{Chart, Series};
 use super::comparison::comparison_by;
 use super::page::{Page, escape};
+use super::style::Style;
 use super::{Table, canvas, curves, overview, thousands};
 use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
 use crate::parameters::Scenario;
@@ -166,9 +167,12 @@ impl Experiment<'_> {
                     })
                 };
                 let rows = Vec::from_iter(self.section.rows.iter().filter_map(placed));
-                let mut groups = bars::groups(&comparison_by(&rows, &metric.label())?);
+                let comparison = comparison_by(&rows, &metric.label())?.labeled_by_name();
+                let mut groups = bars::groups(&comparison, &Style::default());
                 // A lesson compares mechanisms, so the speedup over other servers would distract.
-                groups.iter_mut().for_each(|group| group.note.clear());
+                for (group, line) in groups.iter_mut().zip(&comparison.lines) {
+                    (group.title, group.note) = (line.scenario.short_name(), String::new());
+                }
                 Some(Picture::Bars(title, groups))
             }
             Figure::Lines {
@@ -184,13 +188,13 @@ impl Experiment<'_> {
                 for (row, original) in rows.iter_mut().zip(&self.section.rows) {
                     row.system = name(original);
                 }
-                let comparison = comparison_by(&rows, &metric.label())?;
+                let comparison = comparison_by(&rows, &metric.label())?.labeled_by_name();
                 let mut chart = curves::all_in_one(&comparison, param, log_x, log_y)?;
                 x_title.clone_into(&mut chart.x.title);
                 y_title.clone_into(&mut chart.y.title);
                 chart.marks = Vec::from_iter(marks.iter().map(|&(x, text)| (x, text.to_owned())));
                 chart.width = 760.0;
-                chart.series = joined_by_peer(chart.series, &self.peers());
+                chart.series = joined_by_peer(chart.series, &self.section.rows);
                 Some(Picture::Lines(Box::new(chart)))
             }
         }
@@ -198,14 +202,13 @@ impl Experiment<'_> {
 
     /// The tables of the lesson's metrics, each with its caption.
     fn tables(&self) -> Vec<(String, Table)> {
-        let (rows, common) = shortened(self.section);
+        let rows = shortened(self.section).0;
         let comparisons = self
             .lesson
             .table
             .iter()
             .filter_map(|metric| comparison_by(&rows, &metric.label()));
-        let blocks =
-            comparisons.map(|comparison| blocks::Block::of_comparison(&comparison, &common, None));
+        let blocks = comparisons.map(|comparison| blocks::Block::of_comparison(&comparison));
         let tables = blocks.filter_map(|block| Some((block.caption, block.table?)));
         tables.collect()
     }
@@ -388,20 +391,18 @@ impl Experiment<'_> {
     }
 }
 
-/// Joins all lines of each of the `peers`, so that they share a look and an entry in the legend.
-fn joined_by_peer(mut lines: Vec<Series>, peers: &[String]) -> Vec<Series> {
+/// Joins all lines of each peer among the `rows`, so that they share a look and an entry in the legend.
+fn joined_by_peer(mut lines: Vec<Series>, rows: &[Row]) -> Vec<Series> {
+    let peers = rows.iter().filter(|row| row.kind == Kind::Peer);
     let mut of_peers: Vec<Series> = Vec::new();
-    for peer in peers {
-        let is_of_peer = |line: &mut Series| {
-            let rest = line.name.strip_prefix(peer.as_str());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([',', ' ']))
-        };
+    for (server, name) in distinct(peers.map(|row| (&row.server, server_name(row)))) {
+        let is_of_peer = |line: &mut Series| line.subject.server == *server;
         let joined = lines.extract_if(.., is_of_peer).reduce(|mut all, line| {
             // A point that cannot be drawn separates two lines.
             let gap = (f64::NAN, f64::NAN);
             all.points.extend([gap].into_iter().chain(line.points));
             all.ranges.extend([gap].into_iter().chain(line.ranges));
-            all.name.clone_from(peer);
+            all.name.clone_from(&name);
             all
         });
         of_peers.extend(joined);

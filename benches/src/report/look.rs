@@ -1,18 +1,20 @@
 //! The published name, the colour and the marker of each policy and server, which are the same in every figure.
 //!
-//! All of them follow from the name of a system, such as `redis-8.8.0 allkeys-lru` or `2q kin=0.1`. The variants of a
-//! policy or of a peer share its colour and marker, and differ in their dashes.
+//! The variants of a policy or of a peer share its colour and marker, and differ in their dashes.
 
 use dovetail_seam::eviction::Scope;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::canvas::{Canvas, Colour, INK, PALETTE, Point, SOFT};
+use super::chart::Series;
 use super::marker::Fill::{Dot, Hollow, Solid};
 use super::marker::Shape::{
     Bowtie, Circle, Cross, Diamond, Down, Hourglass, Left, Plus, Right, Square, Star, Up,
 };
 use super::marker::{Fill, Marker, Shape};
+use crate::parameters::Scenario;
 use crate::plugins;
+use crate::server::variants::SERVER;
 
 const BLUE: Colour = PALETTE[0];
 const ORANGE: Colour = PALETTE[1];
@@ -26,6 +28,9 @@ const AMBER: Colour = PALETTE[8];
 const SKY: Colour = PALETTE[9];
 const CRIMSON: Colour = PALETTE[10];
 const LIME: Colour = PALETTE[11];
+
+/// The columns whose values are eviction policies.
+pub(super) const POLICY_COLUMNS: [&str; 2] = ["policy", "maxmemory-policy"];
 
 /// An identifier, its published name, and its look.
 type Entry = (&'static str, &'static str, Look);
@@ -82,10 +87,6 @@ const DASHES: [&[f64]; 6] = [
 /// The length of a dot, and of the gap after it.
 const DOT: f64 = 1.3;
 const DOT_GAP: f64 = 3.0;
-
-/// The endings of the name of a dotted line, which continues the line without that ending.
-pub(crate) const SATURATED: &str = ", saturated";
-pub(crate) const PROJECTED: &str = ", projected";
 
 /// The index of a line that only guides the eye: it is grey and dotted, and has no marker.
 pub(crate) const GUIDE: usize = usize::MAX;
@@ -155,45 +156,51 @@ impl Look {
     }
 }
 
-/// A policy that a word of a name mentions.
-#[derive(Clone, Copy, Debug)]
-struct Mention<'a> {
-    /// The text before the policy, such as `redis-` in `redis-allkeys-lru`.
-    before: &'a str,
-    scope: Option<Scope>,
-    published: &'static str,
-    look: Look,
-    /// The text after the policy, such as a comma.
-    after: &'a str,
+/// What a line or a bar shows, as far as that decides its look.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Subject {
+    pub(crate) server: String,
+    policy: String,
+    /// The other settings.
+    variant: Scenario,
 }
 
-impl<'a> Mention<'a> {
-    /// A policy without a scope must be the whole word, because many other words contain `lru` or `ttl`.
-    fn in_word(word: &'a str) -> Option<Self> {
-        let scoped = [Scope::AllKeys, Scope::Volatile]
-            .into_iter()
-            .find_map(|scope| {
-                let (before, rest) = word.split_once(scope.prefix())?;
-                Some((before, Some(scope), rest))
-            });
-        let (before, scope, rest) = scoped.unwrap_or(("", None, word));
-
-        let mentions = policies().filter_map(|(identifier, published, look)| {
-            let after = rest.strip_prefix(identifier)?;
-            let has_ended = matches!(after, "" | ",") || scope.is_some() && after.starts_with('-');
-            has_ended.then_some(Self {
-                before,
-                scope,
-                published,
-                look,
-                after,
-            })
-        });
-        mentions.min_by_key(|mention| mention.after.len())
+impl Subject {
+    pub(crate) fn of(columns: &Scenario) -> Self {
+        let policy = POLICY_COLUMNS
+            .iter()
+            .find_map(|column| columns.given(column));
+        Self {
+            server: columns.given(SERVER).unwrap_or_default().to_owned(),
+            policy: policy.unwrap_or_default().to_owned(),
+            variant: columns.only(|column| column != SERVER && !POLICY_COLUMNS.contains(&column)),
+        }
     }
 
-    fn in_name(name: &'a str) -> Option<Self> {
-        name.split(' ').find_map(Self::in_word)
+    pub(crate) fn policy(policy: &str) -> Self {
+        Self {
+            policy: policy.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn policy_look(&self) -> Option<Look> {
+        let (_, (_, _, look)) = policy_named(&self.policy)?;
+
+        // Each server has its own dashes, with all keys and with volatile ones. Parameters move on from there.
+        let mut dashes = self.server_look().map_or(0, |look| look.dashes);
+        if is_volatile(&self.policy) {
+            dashes += SERVERS.len();
+        }
+        if !self.variant.is_empty() {
+            let hash = xxh3_64(self.variant.to_string().as_bytes()).to_le_bytes()[0];
+            dashes += 1 + usize::from(hash) % (DASHES.len() - 1);
+        }
+        Some(look.with_dashes(dashes))
+    }
+
+    pub(crate) fn server_look(&self) -> Option<Look> {
+        product_of(&self.server).map(|((_, _, look), _)| look)
     }
 }
 
@@ -210,89 +217,70 @@ fn policies() -> impl Iterator<Item = Entry> {
     POLICIES.iter().copied().chain(of_plugins)
 }
 
-/// The index in `SERVERS` of the server with which a name begins, and the rest of the name.
-fn server_in(name: &str) -> Option<(usize, &str)> {
-    let (first, rest) = name.split_at(name.find(['-', ' ', ',']).unwrap_or(name.len()));
-    let is_named = |entry: &Entry| first == entry.0 || first == entry.1;
-    Some((SERVERS.iter().position(is_named)?, rest))
+/// The scope and the entry for a value of `maxmemory-policy`, in which the scope may be left out.
+fn policy_named(name: &str) -> Option<(Option<Scope>, Entry)> {
+    let scope = [Scope::AllKeys, Scope::Volatile]
+        .into_iter()
+        .find(|scope| name.starts_with(scope.prefix()));
+    let bare = name.trim_prefix(scope.map_or("", |scope| scope.prefix()));
+    Some((scope, policies().find(|entry| entry.0 == bare)?))
 }
 
-/// The position in a name at which it mentions a policy. Without the rest of it, `exact-lru` would be another policy.
-pub(crate) fn start_of_policy(name: &str) -> Option<usize> {
-    let mut start = 0;
-    for word in name.split(' ') {
-        if let Some(mention) = Mention::in_word(word) {
-            return Some(start + mention.before.len());
-        }
-        start += word.len() + 1;
-    }
-    None
+pub(super) fn is_volatile(policy: &str) -> bool {
+    policy.starts_with(Scope::Volatile.prefix())
 }
 
-/// The look of the policy in a name.
-pub(crate) fn of_policy(name: &str) -> Option<Look> {
-    let mention = Mention::in_name(name)?;
-
-    // Each server has its own dashes, with all keys and with volatile ones. Parameters move on from there.
-    let mut dashes = server_in(name).map_or(0, |(server, _)| SERVERS[server].2.dashes);
-    if mention.scope == Some(Scope::Volatile) {
-        dashes += SERVERS.len();
-    }
-    let settings: String = name.split(' ').filter(|word| word.contains('=')).collect();
-    if !settings.is_empty() {
-        let hash = xxh3_64(settings.as_bytes()).to_le_bytes()[0];
-        dashes += 1 + usize::from(hash) % (DASHES.len() - 1);
-    }
-    Some(mention.look.with_dashes(dashes))
+/// The entry and the version of a server such as `redis-8.8.0`.
+fn product_of(server: &str) -> Option<(Entry, &str)> {
+    let (product, version) = server.split_once('-').unwrap_or((server, ""));
+    Some((
+        SERVERS.into_iter().find(|entry| entry.0 == product)?,
+        version,
+    ))
 }
 
-/// The look of the server with which a name begins.
-pub(crate) fn of_server(name: &str) -> Option<Look> {
-    server_in(name).map(|(server, _)| SERVERS[server].2)
-}
-
-/// The looks of the lines of a chart, each given by its name and its index. No two are alike in greyscale.
-pub(crate) fn of_lines(lines: &[(&str, usize)]) -> Vec<Look> {
-    let wishes = Vec::from_iter(lines.iter().enumerate().map(|(position, &(name, _))| {
-        // If a chart has several backends of Dovetail, they are its subject, so each gets a colour of its own.
-        let is_dovetail = |name: &str| of_server(name) == Some(DOVETAIL);
-        let is_further_backend =
-            is_dovetail(name) && lines[..position].iter().any(|line| is_dovetail(line.0));
-        of_policy(name).or(of_server(name).filter(|_| !is_further_backend))
+/// The looks of the lines of a chart. No two are alike in greyscale.
+pub(super) fn of_lines(lines: &[Series]) -> Vec<Look> {
+    // If all lines have the same policy, or several show Dovetail, their settings are the subject, so each gets a colour.
+    let has_several_policies = lines
+        .iter()
+        .any(|line| line.colour != GUIDE && line.subject.policy != lines[0].subject.policy);
+    let wishes = Vec::from_iter(lines.iter().enumerate().map(|(position, line)| {
+        let of_policy = line.subject.policy_look();
+        let of_server = line.subject.server_look();
+        let is_further_backend = of_server == Some(DOVETAIL)
+            && lines[..position]
+                .iter()
+                .any(|other| other.subject.server == line.subject.server);
+        let of_policy = of_policy.filter(|_| has_several_policies || position == 0);
+        of_policy.or(of_server.filter(|_| !is_further_backend))
     }));
 
+    // A dotted line continues the solid one with the same index.
+    let continued = |position: usize| {
+        let is_its_start =
+            |other: &Series| other.colour == lines[position].colour && !other.is_dotted;
+        lines
+            .iter()
+            .position(is_its_start)
+            .filter(|_| lines[position].is_dotted)
+    };
+
     // Plain policies choose first, then their variants and the servers, and then all others.
-    let mut order = Vec::from_iter(0..lines.len());
-    order.retain(|&position| continued_by(lines, position).is_none());
+    let mut order =
+        Vec::from_iter((0..lines.len()).filter(|&position| continued(position).is_none()));
     order.sort_by_key(|&position| wishes[position].map_or(usize::MAX, |look| look.dashes));
 
     let mut looks = vec![DOVETAIL; lines.len()];
     let mut taken = Vec::new();
     for position in order {
-        looks[position] = free_look(wishes[position], lines[position].1, &taken);
+        looks[position] = free_look(wishes[position], lines[position].colour, &taken);
         taken.push(looks[position]);
     }
-
-    for (position, (name, _)) in lines.iter().enumerate() {
-        if without_dotted_ending(name).is_some() {
-            looks[position] = looks[continued_by(lines, position).unwrap_or(position)].dotted();
-        }
+    for position in (0..lines.len()).filter(|&position| lines[position].is_dotted) {
+        looks[position] = looks[continued(position).unwrap_or(position)].dotted();
     }
     looks
-}
-
-fn without_dotted_ending(name: &str) -> Option<&str> {
-    name.strip_suffix(SATURATED)
-        .or(name.strip_suffix(PROJECTED))
-}
-
-/// The position of the line that the dotted line at `position` continues.
-fn continued_by(lines: &[(&str, usize)], position: usize) -> Option<usize> {
-    let (name, index) = lines[position];
-    let system = without_dotted_ending(name)?;
-    lines.iter().position(|&(other, other_index)| {
-        other_index == index && other.starts_with(system) && without_dotted_ending(other).is_none()
-    })
 }
 
 /// The look nearest to `wish` that differs from all that are `taken`. Without a wish, the search begins at `index`.
@@ -327,70 +315,44 @@ fn free_look(wish: Option<Look>, index: usize, taken: &[Look]) -> Look {
     found.unwrap_or(Look::numbered(index))
 }
 
-/// The texts with the published name of each policy in them. They name the scope `allkeys` only beside `volatile`.
+/// The published name of a policy, such as "S3-FIFO". The scope `allkeys` is named only if `names_scope` is set.
+pub(crate) fn policy_label(policy: &str, names_scope: bool) -> String {
+    match policy_named(policy) {
+        Some((Some(scope), (_, published, _))) if names_scope || scope == Scope::Volatile => {
+            format!("{published}, {}", scope.prefix().trim_suffix('-'))
+        }
+        Some((_, (_, published, _))) => published.to_owned(),
+        None => policy.to_owned(),
+    }
+}
+
+/// Translates each word of the texts that is the identifier of a policy into its published name.
 pub(crate) fn with_policy_names(texts: &[&str]) -> Vec<String> {
-    let has_volatile = texts
+    let names_scope = texts
         .iter()
-        .any(|text| text.contains(Scope::Volatile.prefix()));
+        .flat_map(|text| text.split(' '))
+        .any(is_volatile);
     let published = |word: &str| {
-        let Some(mention) = Mention::in_word(word) else {
-            return word.to_owned();
-        };
-        let scope = match mention.scope {
-            Some(scope) if has_volatile => format!(", {}", scope.prefix().trim_end_matches('-')),
-            _ => String::new(),
-        };
-        let before = match mention.before.strip_suffix('-') {
-            Some(server) => format!("{server} "),
-            None => mention.before.to_owned(),
-        };
-        format!("{before}{}{scope}{}", mention.published, mention.after)
+        let bare = word.trim_suffix(',');
+        policy_label(bare, names_scope) + &word[bare.len()..]
     };
     let text = |text: &&str| Vec::from_iter(text.split(' ').map(published)).join(" ");
     texts.iter().map(text).collect()
 }
 
-/// The labels of the systems in one figure: `redis-8.8.0 allkeys-lfu` becomes "Redis 8.8, Sampled LFU (Redis)".
-pub(crate) fn labels(names: &[&str]) -> Vec<String> {
-    let named = with_policy_names(names).into_iter();
-    named.map(with_server_name).collect()
-}
-
-pub(crate) fn label(name: &str) -> String {
-    labels(&[name]).remove(0)
-}
-
-fn with_server_name(name: String) -> String {
-    let Some((server, mut rest)) = server_in(&name) else {
-        return name;
-    };
-    let (identifier, published, _) = SERVERS[server];
-    if !name.starts_with(identifier) {
-        return name;
-    }
-
-    let mut label = published.to_owned();
-    if let Some(tail) = rest.strip_prefix('-') {
-        let (version, after) = tail.split_at(tail.find(['-', ' ', ',']).unwrap_or(tail.len()));
-        if version.contains('.') {
+/// "Redis 8.8" for `redis-8.8.0`.
+pub(crate) fn server_label(server: &str) -> String {
+    match product_of(server) {
+        Some(((_, published, _), "")) => published.to_owned(),
+        Some(((_, published, _), version)) if version.contains('.') => {
             let short = version
                 .strip_suffix(".0")
                 .filter(|short| short.contains('.'));
-            label += &format!(" {}", short.unwrap_or(version));
-            rest = after;
+            format!("{published} {}", short.unwrap_or(version))
         }
+        _ if server == "null" => "null responder".to_owned(),
+        _ => server.to_owned(),
     }
-
-    // The backend and the variant follow after commas. A remark has its own punctuation.
-    if let Some(tail) = rest.strip_prefix('-') {
-        let (backend, after) = tail.split_at(tail.find([' ', ',']).unwrap_or(tail.len()));
-        label += &format!(", {backend}");
-        rest = after;
-    }
-    if rest.starts_with(' ') && !rest.starts_with(" (") {
-        label.push(',');
-    }
-    label + rest
 }
 
 #[cfg(test)]
@@ -399,8 +361,17 @@ mod tests {
     use crate::benchmarks::miss_ratio::reference::REFERENCES;
     use crate::record::distinct;
 
-    fn looks(names: &[&str]) -> Vec<Look> {
-        of_lines(&Vec::from_iter(names.iter().copied().zip(0..)))
+    /// Lines with these columns.
+    fn lines(columns: &[&str]) -> Vec<Series> {
+        let line = |(colour, text): (usize, &&str)| Series {
+            subject: Subject::of(&crate::parameters::scenario(text)),
+            ..Series::new("", colour, Vec::new())
+        };
+        columns.iter().enumerate().map(line).collect()
+    }
+
+    fn looks(columns: &[&str]) -> Vec<Look> {
+        of_lines(&lines(columns))
     }
 
     #[test]
@@ -422,30 +393,36 @@ mod tests {
     #[test]
     fn policies_and_servers_keep_their_looks_in_any_company() {
         for (identifier, _, look) in POLICIES {
-            let variant = format!("{identifier} x=1");
-            let all = looks(&["other", &variant, "else", identifier]);
+            let plain = format!("policy={identifier}");
+            let variant = format!("{plain} x=1");
+            let all = looks(&["server=other", &variant, "server=else", &plain]);
             assert_eq!(all[3], *look);
             assert_eq!((all[1].colour, all[1].marker), (look.colour, look.marker));
             assert_eq!(all[1], looks(&[&variant])[0]);
             assert_eq!(
-                looks(&[&format!("allkeys-{identifier} (1 INVALID)")]),
+                looks(&[&format!("maxmemory-policy=allkeys-{identifier}")]),
                 [*look]
             );
         }
 
-        let all = looks(&["old", "valkey-9.1.0", "dovetail-poll", "Redis 8.8"]);
+        let all = looks(&[
+            "server=old",
+            "server=valkey-9.1.0",
+            "server=dovetail poller=poll",
+            "server=redis-8.8.0",
+        ]);
         assert_eq!(all[1..], [2, 0, 1].map(|server| SERVERS[server].2));
         assert_eq!(distinct(all.iter().map(|look| look.colour)).len(), 4);
     }
 
     #[test]
     fn no_two_lines_are_alike_in_greyscale() {
-        let mut names = Vec::from_iter(POLICIES.iter().map(|entry| entry.0.to_owned()));
+        let mut names = Vec::from_iter(POLICIES.iter().map(|entry| format!("policy={}", entry.0)));
         for number in 0..20 {
-            names.push(format!("2q kin={number}"));
-            names.push(format!("other{number}"));
-            names.push(format!("redis-{number}.0 volatile-lru"));
-            names.push(format!("dovetail-{number}"));
+            names.push(format!("policy=2q kin={number}"));
+            names.push(format!("server=other{number}"));
+            names.push(format!("server=redis-{number}.0 policy=volatile-lru"));
+            names.push(format!("server=dovetail hz={number}"));
         }
         let all = looks(&Vec::from_iter(names.iter().map(String::as_str)));
         let in_grey = distinct(all.iter().map(|look| (look.marker, look.dashes)));
@@ -454,31 +431,50 @@ mod tests {
 
     #[test]
     fn dotted_line_has_the_look_of_the_line_that_it_continues() {
-        let all = of_lines(&[("ab", 0), ("a (1 INVALID)", 1), ("a, saturated", 1)]);
+        let mut all = lines(&["hz=1", "hz=2"]);
+        all.push(Series {
+            is_dotted: true,
+            ..all[1].clone()
+        });
+        let all = of_lines(&all);
         assert_eq!(all[2], all[1].dotted());
     }
 
     #[test]
     fn labels_have_the_published_names() {
-        for (name, expected) in [
-            ("exact-lru", "LRU"),
-            ("lru", "Sampled LRU (Redis)"),
-            ("allkeys-s3fifo (2 INVALID)", "S3-FIFO (2 INVALID)"),
-            ("volatile-2q kin=0.1", "2Q, volatile kin=0.1"),
-            ("dovetail-epoll allkeys-arc", "Dovetail, epoll, ARC"),
-            ("valkey-9.1.0-allkeys-random", "Valkey 9.1, Random"),
-            ("redis-7.0.15, saturated", "Redis 7.0.15, saturated"),
-            (
-                "redis-8.8.0-aof-no (saturated)",
-                "Redis 8.8, aof-no (saturated)",
-            ),
-            ("Redis 8.8", "Redis 8.8"),
-            ("str16-ttl", "str16-ttl"),
-            ("redistributed", "redistributed"),
-        ] {
-            assert_eq!(label(name), expected);
-        }
-        let both = labels(&["allkeys-sieve", "volatile-sieve"]);
+        let texts = with_policy_names(&[
+            "exact-lru or lru, 2 x",
+            "allkeys-s3fifo (INVALID)",
+            "str16-ttl",
+        ]);
+        assert_eq!(
+            texts,
+            [
+                "LRU or Sampled LRU (Redis), 2 x",
+                "S3-FIFO (INVALID)",
+                "str16-ttl"
+            ]
+        );
+        let both = with_policy_names(&["allkeys-sieve", "volatile-sieve"]);
         assert_eq!(both, ["SIEVE, allkeys", "SIEVE, volatile"]);
+
+        let servers = [
+            "valkey-9.1.0",
+            "redis-7.0.15",
+            "dovetail",
+            "redis-fork",
+            "redistributed",
+        ]
+        .map(server_label);
+        assert_eq!(
+            servers,
+            [
+                "Valkey 9.1",
+                "Redis 7.0.15",
+                "Dovetail",
+                "redis-fork",
+                "redistributed"
+            ]
+        );
     }
 }

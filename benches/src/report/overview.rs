@@ -1,13 +1,15 @@
 //! All results of a run: as text for the terminal, and as a page with charts and the commands that repeat them.
 
+use std::collections::HashSet;
+
 use super::blocks::{Block, blocks, common_parameters, shortened};
 use super::comparison::comparisons;
 use super::page::{Page, SCREEN_STYLE};
 use super::screen::Screen;
 use super::summary::Summary;
-use super::{INVALID, Table, lessons, number, traces};
+use super::{INVALID, Table, changes, lessons, number, traces};
 use crate::compare::effect;
-use crate::measure::Stats;
+use crate::measure::{Machine, Stats};
 use crate::record::row::ALL_MISSED;
 use crate::record::{Record, Section, distinct};
 use crate::server::Kind;
@@ -26,19 +28,26 @@ const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best ot
 
 /// A description of the machine, and warnings about it and about the build.
 pub(crate) fn about(record: &Record) -> Vec<String> {
-    let machine = &record.machine;
-    let date = machine.date();
-    let source = machine.source();
-    let cpu = &machine.cpu;
-    let cores = machine.cores;
-    let system = machine.operating_system();
-    let memory = machine.memory as f64 / 1e9;
-    let average = machine.load_average;
+    let describe = |machine: &Machine| {
+        let Machine { cpu, cores, .. } = machine;
+        let memory = machine.memory as f64 / 1e9;
+        let (date, system, source) = (machine.date(), machine.operating_system(), machine.source());
+        format!("{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, {system}; {source}.")
+    };
+    let mut lines = match &record.machines()[..] {
+        several @ [_, _, ..] => {
+            let numbered = several
+                .iter()
+                .zip(1..)
+                .map(|(machine, number)| format!("Machine {number}, {}", describe(machine)));
+            let rule =
+                "Timings from different machines are never ranked against each other.".to_owned();
+            numbered.chain([rule]).collect()
+        }
+        _ => vec![describe(&record.machine)],
+    };
 
-    let mut lines = vec![format!(
-        "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, {system}; {source}."
-    )];
-
+    let (cores, average) = (record.machine.cores, record.machine.load_average);
     lines.extend(record.build_warning().map(str::to_owned));
     if average > 0.5 * cores as f64 {
         lines.push(format!(
@@ -65,7 +74,14 @@ pub(crate) fn versions(record: &Record) -> String {
 
 /// The remarks that a reader needs to understand the tables of a section.
 pub(crate) fn remarks(section: &Section) -> Vec<String> {
-    let common = common_parameters(section);
+    let scenarios = HashSet::<_>::from_iter(section.rows.iter().map(|row| &row.scenario));
+    let used = Vec::from_iter(
+        scenarios
+            .into_iter()
+            .map(|scenario| effect::used_columns(section, scenario)),
+    );
+    let common =
+        common_parameters(section).only(|param| used.iter().any(|one| one.given(param).is_some()));
     let mut lines = Vec::new();
     if !common.0.is_empty() {
         lines.push(format!("Fixed parameters: {common}."));
@@ -81,9 +97,30 @@ pub(crate) fn remarks(section: &Section) -> Vec<String> {
     lines.extend(notices.into_iter().map(str::to_owned));
     lines.extend(section.load_warning());
     lines.extend(miss_warning(section));
+    lines.extend(withheld_remark(section));
     lines.extend(caveats(section));
+    lines.extend(section.interleaving_warning());
+    lines.extend(changes::remark(section));
     lines.extend(section.coverage.warnings());
     lines
+}
+
+/// Says why percentiles are missing.
+fn withheld_remark(section: &Section) -> Option<String> {
+    let labels = distinct(section.rows.iter().flat_map(|row| &row.withheld));
+    let rows = section
+        .rows
+        .iter()
+        .filter(|row| !row.withheld.is_empty())
+        .count();
+    (rows > 0).then(|| {
+        let names = Vec::from_iter(labels.iter().map(|label| label.trim_suffix(", us"))).join(", ");
+        format!(
+            "Left out in {rows} of {} rows: {names}. A percentile needs ten requests beyond it in each round, so p99 needs \
+             1,000 requests. Measure for longer to get more.",
+            section.rows.len()
+        )
+    })
 }
 
 /// A warning if the reads of some rows have found no key at all.
@@ -156,6 +193,8 @@ fn warnings(section: &Section) -> Vec<String> {
         .load_warning()
         .into_iter()
         .chain(caveats(section))
+        .chain(section.interleaving_warning())
+        .chain(section.coverage.warnings())
         .collect()
 }
 
@@ -165,12 +204,26 @@ fn tables(record: &Record, is_verbose: bool) -> String {
         text += &format!("\n\n== {}", section.title);
         if let Some(summary) = Summary::of(section) {
             text += &summary.text();
+            text.extend(
+                section
+                    .coverage
+                    .warnings()
+                    .iter()
+                    .map(|warning| format!("\n\n{warning}")),
+            );
             continue;
         }
         if let Some(screen) = Screen::of(section) {
             text += &format!("\n\n{}", screen.text(&[], is_verbose));
         } else {
-            for Block { title, table, .. } in blocks(section) {
+            // The page also has the tables of each build.
+            let changes = changes::blocks(section);
+            let shown = if changes.is_empty() {
+                blocks(section)
+            } else {
+                changes
+            };
+            for Block { title, table, .. } in shown {
                 text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
             }
         }
@@ -275,7 +328,7 @@ fn overview(sections: &[&Section]) -> Table {
 fn add_method(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
-    if section.facts().summary.is_none() {
+    if section.facts().summary.is_none() || !section.builds.is_empty() {
         remarks(section).iter().for_each(|line| page.text(line));
     }
 }

@@ -3,21 +3,21 @@
 
 use super::bars::{self, Group};
 use super::blocks::Block;
-use super::boxes::BoxPlot;
-use super::canvas::Colour;
-use super::chart::{Chart, HALF};
+use super::canvas::{Colour, Figure};
+use super::chart::Chart;
 use super::{Table, timeline};
 
 /// The style sheet, without the colours.
 const STYLE: &str = "\
 body{margin:0 auto;max-width:1000px;padding:24px 20px 60px;background:var(--paper);\
-color:var(--ink);font:15px/1.5 system-ui,sans-serif}
+color:var(--ink);font:15px/1.5 system-ui,sans-serif;overflow-wrap:break-word}
 h1{font-size:24px;margin:0 0 4px}h2{font-size:19px;margin:40px 0 4px}\
 h3{font-size:15px;margin:26px 0 2px}h4{font-size:13px;margin:4px 0}
 p{margin:4px 0 10px;color:var(--soft)}
 p.statement{color:var(--ink);margin:10px 0}summary{color:var(--soft);cursor:pointer;margin:4px 0}
 svg.figure{display:block;width:100%;height:auto;margin:8px 0}
 .wide{overflow-x:auto}
+.on-narrow{display:none}@media(max-width:600px){.on-wide{display:none}.on-narrow{display:block}}
 table{border-collapse:collapse;font-size:13px;font-variant-numeric:tabular-nums;white-space:nowrap}
 th,td{padding:4px 9px;text-align:right;border-bottom:1px solid var(--grid)}
 th{color:var(--soft);font-weight:500;border-bottom-color:var(--rule)}
@@ -26,7 +26,7 @@ th:first-child,td:first-child,th:last-child,td:last-child{text-align:left}
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:12px 0 18px}
 .charts{display:grid;gap:12px 28px;\
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:10px 0 16px}
-.parts>div:empty{display:none}.parts>div{min-width:0}
+.parts>div:empty{display:none}.parts>div,.charts>div,.groups>div{min-width:0}
 .two{display:grid;gap:0 28px;grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr))}
 @media print{body{max-width:none;padding:0;font-size:10pt}pre{border:1px solid var(--grid)}\
 svg,tr,pre{break-inside:avoid}h2,h3{break-after:avoid}}
@@ -37,8 +37,10 @@ white-space:pre-wrap;overflow-wrap:anywhere}
 
 /// The additions for a page that opens with a conclusion.
 pub(super) const SCREEN_STYLE: &str = include_str!("screen.css");
-/// The width in which the large chart is drawn for a phone, in pixels.
-const NARROW: f64 = 340.0;
+/// The widths in which figures are drawn, in pixels: for a phone, for half of a wide page, and for all of it.
+const NARROW: f64 = 286.0;
+const COLUMN: f64 = 366.0;
+const WHOLE: f64 = 740.0;
 
 /// A page to which elements are appended.
 #[derive(Clone, Debug)]
@@ -93,15 +95,18 @@ impl Page {
         if groups.is_empty() {
             return;
         }
-        for (class, width) in [("on-wide", bars::DOCUMENT), ("on-narrow", NARROW)] {
-            let figure = bars::of_metric("", groups, width).full_width_element();
-            self.body += &format!("<div class=\"{class}\">{figure}</div>\n");
-        }
+        self.body += &picture(WHOLE, |width| bars::of_metric("", groups, width));
     }
 
     /// Appends charts, which stand beside each other if the page is wide enough.
     pub(super) fn charts(&mut self, charts: &[Chart]) {
-        self.grid("charts", charts.iter().map(Chart::svg).collect());
+        self.grid(
+            "charts",
+            charts
+                .iter()
+                .map(|chart| chart_picture(chart, COLUMN))
+                .collect(),
+        );
     }
 
     /// Appends the table of a screen. The rows and the columns that have one of the `chosen` names stand out.
@@ -167,25 +172,25 @@ impl Page {
             self.body += "</div>\n<div>";
             self.caption(&block.caption);
             let groups = block.bars.chunks(1);
-            let bars = groups.map(|group| bars::of_metric(&block.title, group, HALF).element());
-            let boxes = block.boxes.iter().map(BoxPlot::svg);
+            let bars = groups
+                .map(|group| picture(COLUMN, |width| bars::of_metric(&block.axis, group, width)));
+            let boxes = block
+                .boxes
+                .iter()
+                .map(|plot| titled(&plot.title, &picture(COLUMN, |width| plot.figure(width))));
             self.grid("groups", bars.chain(boxes).collect());
             if let Some(timeline) = &block.timeline {
-                self.body += &timeline::figure(&block.title, timeline).element();
+                let figure = timeline::figure(&block.title, timeline).legible_element();
+                self.body += &format!("<div class=\"wide\">{figure}</div>\n");
             }
 
             let Some(table) = &block.table else {
-                self.body.extend(block.charts.iter().map(Chart::svg));
+                self.body
+                    .extend(block.charts.iter().map(|chart| chart_picture(chart, WHOLE)));
                 continue;
             };
-            let titled = |chart: &Chart| {
-                format!(
-                    "<div><h4>{}</h4>\n{}</div>\n",
-                    escape(&chart.title),
-                    chart.svg()
-                )
-            };
-            self.grid("charts", block.charts.iter().map(titled).collect());
+            let chart = |chart: &Chart| titled(&chart.title, &chart_picture(chart, COLUMN));
+            self.grid("charts", block.charts.iter().map(chart).collect());
             self.table(&table.with_policy_names());
         }
         self.body += "</div></div>\n";
@@ -244,6 +249,31 @@ impl Page {
              <style>\n{STYLE}{colours}</style>\n</head>\n<body>\n<h1>{title}</h1>\n{body}</body>\n</html>\n"
         )
     }
+}
+
+/// A figure of this `width`. A phone gets a drawing of its own, because a smaller copy would not be legible.
+fn picture(width: f64, draw: impl Fn(f64) -> Figure) -> String {
+    let [wide, narrow] = [width, NARROW].map(|width| draw(width).legible_element());
+    format!(
+        "<div><div class=\"wide on-wide\">{wide}</div><div class=\"wide on-narrow\">{narrow}</div></div>\n"
+    )
+}
+
+/// A chart with its notes as text, which the browser wraps.
+fn chart_picture(chart: &Chart, width: f64) -> String {
+    let bare = Chart {
+        notes: Vec::new(),
+        ..chart.clone()
+    };
+    let notes = chart
+        .notes
+        .iter()
+        .map(|note| format!("<p>{}</p>\n", escape(note)));
+    picture(width, |width| bare.untitled(width)) + &String::from_iter(notes)
+}
+
+fn titled(title: &str, html: &str) -> String {
+    format!("<div><h4>{}</h4>\n{html}</div>\n", escape(title))
 }
 
 /// The CSS that defines each colour for a light and for a dark page.

@@ -8,7 +8,8 @@ use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
 
 use super::chart::{Axis, Chart, HALF, Series, decades, micros};
 use super::export::file_name;
-use super::look::SATURATED;
+use super::look::Subject;
+use super::style::{Legend, Style};
 use super::title::without_paths;
 use crate::record::{Row, distinct};
 
@@ -25,8 +26,9 @@ const TICKS_PER_HALF: u32 = 5;
 const NANOS_PER_MILLI: f64 = 1e6;
 
 /// A plot for each command in each scenario, with a line for each valid row.
-pub(super) fn charts(rows: &[Row]) -> Vec<Chart> {
-    let systems = distinct(rows.iter().map(|row| &row.system));
+pub(super) fn charts(rows: &[Row], style: &Style) -> Vec<Chart> {
+    let systems = distinct(rows.iter().map(Row::system_columns));
+    let legend = Legend::new(style, &systems);
     let scenarios = rows.iter().map(|row| &row.scenario);
     let mut charts = Vec::new();
     for scenario in distinct(scenarios.clone()) {
@@ -36,12 +38,22 @@ pub(super) fn charts(rows: &[Row]) -> Vec<Chart> {
         let name = without_paths(scenario, scenarios.clone()).short_name();
         for command in distinct(own.clone().flat_map(|row| row.histograms.keys())) {
             let line = |row: &Row| {
-                let mark = if row.is_saturated() { SATURATED } else { "" };
+                let columns = row.system_columns();
+                let words = [
+                    legend.label(&columns),
+                    row.mark().unwrap_or_default().to_owned(),
+                ];
+                let name =
+                    Vec::from_iter(words.into_iter().filter(|text| !text.is_empty())).join(", ");
+                let colour = systems.iter().position(|system| *system == columns)?;
                 Some(Series {
-                    name: format!("{}{mark}", row.system),
-                    colour: systems.iter().position(|system| **system == row.system)?,
-                    points: points(&row.histograms.get(command)?.decoded()),
-                    ranges: Vec::new(),
+                    subject: Subject::of(&columns),
+                    is_dotted: row.is_saturated(),
+                    ..Series::new(
+                        &name,
+                        colour,
+                        points(&row.histograms.get(command)?.decoded()),
+                    )
                 })
             };
             let title = distinct([name.as_str(), command]).join(", ");
@@ -83,6 +95,7 @@ fn chart(title: &str, series: Vec<Series>) -> Option<Chart> {
     let y = Axis::logarithmic("latency", decades(points().map(|point| point.1))?, micros);
     Some(Chart {
         title: title.to_owned(),
+        name: title.to_owned(),
         ..Chart::new((HALF, 240.0), x, y, series)
     })
 }
@@ -99,9 +112,9 @@ pub(super) fn named(rows: &[Row]) -> impl Iterator<Item = (String, Histogram<u64
         .flat_map(|row| {
             let scenario =
                 without_paths(&row.scenario, rows.iter().map(|row| &row.scenario)).short_name();
-            let mark = if row.is_saturated() { SATURATED } else { "" };
+            let mark = row.mark().unwrap_or_default();
             row.histograms.iter().map(move |(command, stored)| {
-                let name = format!("{scenario} {}{mark} {command}", row.system);
+                let name = format!("{scenario} {} {mark} {command}", row.system);
                 (file_name(&name), stored.decoded())
             })
         })
@@ -171,7 +184,7 @@ mod tests {
         let mut rows = ["a", "b", "c"].map(measured);
         rows[1].put(SATURATED_ROUNDS, 1.0);
         rows[2].invalidate("errors");
-        let [get, set] = &charts(&rows)[..] else {
+        let [get, set] = &charts(&rows, &Style::default())[..] else {
             panic!("there are not two charts");
         };
         assert_eq!(

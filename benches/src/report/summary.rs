@@ -19,7 +19,11 @@ pub(crate) struct Summary {
 impl Summary {
     /// `None` if the benchmark of the section has no summary.
     pub(crate) fn of(section: &Section) -> Option<Self> {
-        Some(section.facts().summary?(section))
+        // It compares the servers of one build.
+        Some(section
+            .facts()
+            .summary
+            .filter(|_| section.builds.is_empty())?(section))
     }
 
     pub(super) fn into_blocks(self) -> Vec<Block> {

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
-use super::Round;
-use crate::parameters::{Only, Parameter, Parameters};
+use super::{Round, SHARD};
+use crate::parameters::{Only, Parameter, Parameters, parameters};
 use crate::record::Section;
 use crate::report::Table;
 use crate::report::blocks::{self, Block};
@@ -58,7 +58,7 @@ pub(crate) struct Benchmark {
     pub(crate) blocks: fn(&Section) -> Vec<Block>,
     /// Further tables for `--export`, each with its name.
     pub(crate) exported: fn(&Section) -> Vec<(&'static str, Table)>,
-    /// Brings results that an older release has stored into today's form.
+    /// Does its own part of the migration of results of version 1.
     pub(crate) upgrade: fn(&mut Section),
 }
 
@@ -96,11 +96,7 @@ impl Benchmark {
     /// Its own parameters, and then the shared ones.
     pub(crate) fn parameters(&self) -> Vec<&'static Parameter> {
         let mut all: Vec<&Parameter> = Vec::new();
-        for param in self
-            .params
-            .iter()
-            .chain(self.shared.iter().copied().flatten())
-        {
+        for param in self.declarations() {
             if all.iter().all(|known| known.name != param.name) {
                 all.push(param);
             }
@@ -109,11 +105,13 @@ impl Benchmark {
     }
 
     pub(crate) fn parameter(&self, name: &str) -> Option<&'static Parameter> {
-        let mut all = self
-            .params
-            .iter()
-            .chain(self.shared.iter().copied().flatten());
-        all.find(|param| param.name == name)
+        self.declarations().find(|param| param.name == name)
+    }
+
+    fn declarations(&self) -> impl Iterator<Item = &'static Parameter> {
+        static OF_ALL: &[Parameter] = parameters![SHARD];
+        let shared = self.shared.iter().copied().flatten();
+        self.params.iter().chain(shared).chain(OF_ALL)
     }
 }
 

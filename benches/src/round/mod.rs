@@ -1,7 +1,14 @@
 //! Runs one round of a benchmark: measures every system in every scenario, in an order that changes between rounds.
+//!
+//! A round goes from scenario to scenario, and hands the lines of each to the [`Notebook`]. It skips what the notebook has
+//! already, and what belongs to another shard. So a benchmark needs no code of its own to be resumed, extended or split.
 
 mod benchmark;
+mod privacy;
+mod shard;
 
+use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -11,13 +18,16 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
 pub(crate) use self::benchmark::{Benchmark, Outline};
+pub(crate) use self::shard::SHARD;
+use self::shard::{Shard, Share};
 use crate::compare::interrupt;
 pub(crate) use crate::compare::progress::steps as progress;
+use crate::measure::CpuTimes;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, Value, values_of};
-use crate::record::journal::Output;
-use crate::record::{Metric, Row, Section};
+use crate::record::{Metric, Notebook, Row, Section};
 use crate::server::{Deployment, Server, System, Testbed};
 use crate::sweep::Sweep;
+use crate::trace::Stamp;
 
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
@@ -32,18 +42,41 @@ pub(crate) struct Round {
     pub(crate) number: u32,
     /// The number of rounds to measure, beginning with this one. It is 1 except in a sweep, which reads each trace only once.
     pub(crate) rounds: u32,
-    /// Where a sweep saves its results as they arrive.
-    pub(crate) output: Option<Output>,
     /// The seed of all random choices. It is the same in all rounds.
     pub(crate) seed: u64,
     /// The time limit of the round: scenarios that have not begun by then are skipped.
     pub(crate) deadline: Option<Instant>,
     /// The pairs of a scenario and a system name whose measurement has failed. Later rounds skip them.
     pub(crate) failed: Vec<(Scenario, String)>,
-    /// The scenarios, if the benchmark has chosen them itself. Later rounds keep them.
+    /// The scenarios, if the benchmark has chosen them itself.
     pub(crate) plan: Option<Vec<Scenario>>,
-    /// The results of this round: `rows`, `remarks` and `traces`.
+    /// The results since the last [`Self::commit`]: `rows`, `remarks` and `traces`.
     pub(crate) results: Section,
+    /// The results of all rounds so far.
+    pub(crate) notebook: Notebook,
+    /// The part of the sweep that this job measures, until the benchmark has taken its share.
+    shard: Option<Shard>,
+    /// The scenario of the step that [`Self::each_scenario`] is running.
+    current: Option<Scenario>,
+    pub(crate) work: Work,
+    bar: ProgressBar,
+    cpu_at_start: Option<CpuTimes>,
+}
+
+/// What a round has found to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Work {
+    /// Further rounds would give no result either.
+    Nothing,
+    /// An earlier run has done it, or it was the turn of another shard.
+    DoneElsewhere,
+    Measured,
+}
+
+/// The prepared systems by their names, and the data that they have.
+struct Prepared<T> {
+    data: Scenario,
+    systems: HashMap<String, T>,
 }
 
 /// One measurement: a system in a scenario.
@@ -80,6 +113,37 @@ impl<'a> Trial<'a> {
 type Measure<'a, T> = dyn FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()> + 'a;
 
 impl Round {
+    /// The first round of a benchmark with these `params`, which have been checked. The caller sets the other public fields.
+    pub(crate) fn new(
+        benchmark: &'static Benchmark,
+        params: Parameters,
+        notebook: Notebook,
+    ) -> Result<Self> {
+        Ok(Self {
+            benchmark,
+            shard: SHARD.first_in(&params).map(Shard::parse).transpose()?,
+            params,
+            systems: Vec::new(),
+            testbed: Testbed::default(),
+            number: 0,
+            rounds: 1,
+            seed: 1,
+            deadline: None,
+            failed: Vec::new(),
+            plan: None,
+            results: Section::default(),
+            notebook,
+            current: None,
+            work: Work::Nothing,
+            bar: ProgressBar::hidden(),
+            cpu_at_start: CpuTimes::now(),
+        })
+    }
+
+    pub(crate) const fn numbers(&self) -> Range<u32> {
+        self.number..self.number + self.rounds
+    }
+
     /// Replaces the values of the parameter `param`.
     pub(crate) fn set_values(&mut self, param: &str, values: Vec<String>) {
         self.params.retain(|(known, _)| known != param);
@@ -96,7 +160,7 @@ impl Round {
                 let mut variant = system.clone();
                 variant.name = format!("{} {value}", system.name);
                 variant.variant.clone_from(value);
-                variant.settings.push(format!("{param}={value}"));
+                variant.settings.push(param, value);
                 all.extend(sweep.of_choice(&variant, param, value)?);
             }
         }
@@ -132,6 +196,161 @@ impl Round {
             scenarios = scenarios.into_iter().flat_map(with_each_value).collect();
         }
         scenarios
+    }
+
+    /// Tells the notebook the state of the file for which `param=value` stands.
+    pub(crate) fn note_file(&mut self, param: &str, value: &str, stamp: Stamp) {
+        let stand_in = self.benchmark.stand_in(param, value);
+        self.notebook.note_input(
+            param,
+            stand_in.as_deref().unwrap_or(value),
+            &stamp.to_string(),
+        );
+    }
+
+    /// Keeps only those `items` that this job measures in all rounds. No later step shares out what is left.
+    pub(crate) fn take_share<T>(&mut self, items: &mut Vec<T>, unit_of: impl Fn(&T) -> Share) {
+        let units = Vec::from_iter(items.iter().map(unit_of));
+        self.keep_own(items, &units, 0);
+        self.shard = None;
+    }
+
+    /// Keeps only those `items` that this job measures in the round with this `number`. Each has one of the `units`.
+    fn keep_own<T>(&mut self, items: &mut Vec<T>, units: &[Share], number: u32) {
+        let Some(shard) = self.shard else {
+            return;
+        };
+        let mut params = self.params.clone();
+        params.retain(|(name, _)| {
+            self.benchmark
+                .parameter(name)
+                .is_none_or(|param| param.role != Role::Execution)
+        });
+        params.iter_mut().for_each(|(_, values)| values.sort());
+        params.sort();
+        let command = format!("{params:?} {}", self.seed);
+        self.notebook.section().coverage.shards = Some(shard.of_sweep(&command, units));
+
+        let mut owns = shard.owns(units, number).into_iter();
+        items.retain(|_| owns.next() == Some(true));
+    }
+
+    /// Those of [`Self::numbers`] that `system` still lacks in `scenario`.
+    pub(crate) fn missing_rounds(&mut self, scenario: &Scenario, system: &System) -> Vec<u32> {
+        let mut missing = Vec::from_iter(self.numbers());
+        let asked = Row::new(&self.benchmark.public_scenario(scenario), system);
+        let lines = self.notebook.lines_of(&asked);
+        missing.retain(|&round| lines.iter().all(|line| line.round != round));
+        if missing.is_empty() {
+            self.work = self.work.max(Work::DoneElsewhere);
+        }
+        missing
+    }
+
+    /// The systems that this round must still measure in `scenario`.
+    pub(crate) fn missing_systems(&mut self, scenario: &Scenario) -> Vec<System> {
+        let mut systems = self.systems.clone();
+        systems.retain(|system| !self.missing_rounds(scenario, system).is_empty());
+        systems
+    }
+
+    /// Runs `step` for each scenario that this job lacks, with the systems that lack it, and commits its rows.
+    ///
+    /// Within a step, the methods that measure take only its scenario. So a benchmark can fill a row in several passes.
+    pub(crate) fn each_scenario(
+        &mut self,
+        mut step: impl FnMut(&mut Self, &Scenario) -> Result<()>,
+    ) -> Result<()> {
+        ensure!(
+            !self.systems.is_empty(),
+            "nothing to measure: no server was found"
+        );
+
+        // A benchmark may list a scenario several times in a row. Its passes make one line.
+        let scenarios = self.scenarios();
+        let mut own = Vec::from_iter(scenarios.chunk_by(Scenario::eq));
+        let units = Vec::from_iter(own.iter().map(|passes| (passes[0].to_string(), 1)));
+        self.keep_own(&mut own, &units, self.number);
+        if !units.is_empty() && self.shard.is_some_and(|shard| shard.outnumbers(&units)) {
+            self.work = self.work.max(Work::DoneElsewhere);
+        }
+
+        let with_systems = own
+            .into_iter()
+            .map(|passes| (passes, self.missing_systems(&passes[0])));
+        let missing = Vec::from_iter(with_systems.filter(|(_, systems)| !systems.is_empty()));
+        self.bar = progress(missing.len());
+        for (passes, systems) in missing {
+            let scenario = &passes[0];
+            if self.deadline.is_some_and(|end| Instant::now() > end) {
+                self.results
+                    .remarks
+                    .push(format!("no time was left for {scenario}"));
+                continue;
+            }
+            if interrupt::has_arrived() {
+                break;
+            }
+
+            let all = std::mem::replace(&mut self.systems, systems);
+            self.current = Some(scenario.clone());
+            let ended = passes.iter().try_for_each(|_| step(self, scenario));
+            (self.systems, self.current) = (all, None);
+            ended.inspect_err(|_| self.results.rows.clear())?;
+
+            self.merge_passes();
+            self.commit()?;
+            self.bar.inc(1);
+        }
+        Ok(())
+    }
+
+    fn merge_passes(&mut self) {
+        for row in std::mem::take(&mut self.results.rows) {
+            self.results.add_row(row);
+        }
+    }
+
+    /// Hands the results to the notebook, which saves them. A row without a line counts for this round.
+    pub(crate) fn commit(&mut self) -> Result<()> {
+        for version in self.testbed.versions() {
+            self.notebook.record.add_system(version)?;
+        }
+
+        let mut results = std::mem::take(&mut self.results);
+        // Rounds are compared in pairs, so a part of one counts only if there is nothing else.
+        if interrupt::has_arrived() {
+            results.rows.retain(|_| self.number == 0);
+            results
+                .rows
+                .iter_mut()
+                .for_each(|row| row.is_partial = true);
+        }
+        if !results.rows.is_empty() {
+            self.work = Work::Measured;
+        }
+
+        let reasons = results.failures.iter_mut().flat_map(|row| &mut row.invalid);
+        for remark in results.remarks.iter_mut().chain(reasons) {
+            *remark = self
+                .benchmark
+                .public_remark(&self.params, std::mem::take(remark));
+        }
+        for row in results.rows.iter_mut().chain(&mut results.failures) {
+            row.scenario = self.benchmark.public_scenario(&row.scenario);
+            if row.lines.is_empty() {
+                row.set_round(self.number);
+            }
+        }
+        results.settings = self.testbed.settings();
+        self.notebook.add(results);
+
+        let times = self.cpu_at_start.zip(CpuTimes::now());
+        let load = times.and_then(|(before, now)| now.other_percent_since(before));
+        self.notebook.note_load(&self.numbers(), load);
+        let section = self.notebook.section();
+        section.runs = section.runs.max(1);
+        self.notebook.save_if_due()
     }
 
     /// Measures every system in every scenario. An error ends only the measurements of one system in one scenario.
@@ -192,64 +411,72 @@ impl Round {
         prepare: &mut dyn FnMut(Trial<'_>, Option<T>) -> Result<T>,
         measure: &mut Measure<'_, T>,
     ) -> Result<()> {
-        ensure!(
-            !self.systems.is_empty(),
-            "nothing to measure: no server was found"
-        );
+        let mut prepared = Prepared {
+            data: Scenario::default(),
+            systems: HashMap::new(),
+        };
+        let mut step = |round: &mut Self, scenario: &Scenario| {
+            round.take_turns(scenario, turns, &mut prepared, prepare, measure);
+            Ok(())
+        };
+        match self.current.clone() {
+            Some(scenario) => step(self, &scenario),
+            None => self.each_scenario(step),
+        }
+    }
 
-        let scenarios = self.scenarios();
-        let bar = progress(scenarios.len() * self.systems.len() * turns as usize);
-        let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
+    /// Measures the systems in one scenario.
+    fn take_turns<T>(
+        &mut self,
+        scenario: &Scenario,
+        turns: u32,
+        prepared: &mut Prepared<T>,
+        prepare: &mut dyn FnMut(Trial<'_>, Option<T>) -> Result<T>,
+        measure: &mut Measure<'_, T>,
+    ) {
         let must_run_alone = self.must_run_alone();
-        let mut data = Scenario::default();
-        for scenario in &scenarios {
-            if self.deadline.is_some_and(|end| Instant::now() > end) {
-                let remark = format!("no time was left for {scenario}");
-                self.results.remarks.push(remark);
-                continue;
-            }
+        let data = scenario.only(|name| self.is_data_parameter(name));
+        let mut kept = Vec::from_iter(self.systems.iter().zip(&must_run_alone).map(
+            |(system, is_alone)| {
+                let earlier = prepared.systems.remove(&system.name);
+                earlier.filter(|_| data == prepared.data && !is_alone)
+            },
+        ));
+        *prepared = Prepared {
+            data,
+            systems: HashMap::new(),
+        };
 
-            let needed_data = scenario.only(|name| self.is_data_parameter(name));
-            if needed_data != data {
-                data = needed_data;
-                kept.fill_with(|| None);
-            }
+        let order = order(self.systems.len(), self.number, self.seed);
+        for &index in order.iter().filter(|&&index| !must_run_alone[index]) {
+            let earlier = kept[index].take();
+            kept[index] = self.attempt(scenario, index, |trial, _| prepare(trial, earlier));
+        }
 
-            let order = order(self.systems.len(), self.number, self.seed);
-            for &index in order.iter().filter(|&&index| !must_run_alone[index]) {
-                let earlier = kept[index].take();
-                kept[index] =
-                    self.attempt(scenario, index, &bar, |trial, _| prepare(trial, earlier));
+        let there_and_back = order.iter().chain(order.iter().rev()).cycle();
+        for &index in there_and_back.take(order.len() * turns as usize) {
+            if must_run_alone[index] {
+                kept[index] = self.attempt(scenario, index, |trial, _| prepare(trial, None));
             }
-
-            let there_and_back = order.iter().chain(order.iter().rev()).cycle();
-            for &index in there_and_back.take(order.len() * turns as usize) {
-                if must_run_alone[index] {
-                    kept[index] =
-                        self.attempt(scenario, index, &bar, |trial, _| prepare(trial, None));
+            if let Some(mut state) = kept[index].take() {
+                let measured = self.attempt(scenario, index, |trial, row| {
+                    measure(trial, &mut state, row)
+                });
+                // After an error the server is not used again, because it may still be busy.
+                if measured.is_some() && !must_run_alone[index] {
+                    kept[index] = Some(state);
                 }
-                if let Some(mut state) = kept[index].take() {
-                    let measured = self.attempt(scenario, index, &bar, |trial, row| {
-                        measure(trial, &mut state, row)
-                    });
-                    // After an error the server is not used again, because it may still be busy.
-                    if measured.is_some() && !must_run_alone[index] {
-                        kept[index] = Some(state);
-                    }
-                }
-                bar.inc(1);
             }
         }
 
-        bar.finish_and_clear();
+        let states = self.systems.iter().zip(kept);
+        prepared.systems = states
+            .filter_map(|(system, state)| Some((system.name.clone(), state?)))
+            .collect();
         if turns > 1 {
-            for row in std::mem::take(&mut self.results.rows) {
-                self.results.add_row(row);
-            }
+            self.merge_passes();
             self.results.rows.iter_mut().for_each(Row::summarize_turns);
         }
-        self.sort_rows(&scenarios);
-        Ok(())
     }
 
     /// Whether a parameter decides which data a server needs.
@@ -279,22 +506,12 @@ impl Round {
         self.systems.iter().map(is_alone).collect()
     }
 
-    /// Sorts the rows by scenario, and then by system in the order in which the user gave them.
-    fn sort_rows(&mut self, scenarios: &[Scenario]) {
-        self.results.rows.sort_by_cached_key(|row| {
-            let scenario = scenarios.iter().position(|one| *one == row.scenario);
-            let system = self.systems.iter().position(|one| one.name == row.system);
-            (scenario, system)
-        });
-    }
-
     /// Runs `step` for one system in a scenario, unless the system has failed in that scenario before. Stores the row,
     /// or the error as a remark.
     fn attempt<T>(
         &mut self,
         scenario: &Scenario,
         index: usize,
-        bar: &ProgressBar,
         step: impl FnOnce(Trial<'_>, &mut Row) -> Result<T>,
     ) -> Option<T> {
         let system = &self.systems[index];
@@ -305,7 +522,7 @@ impl Round {
 
         let differing = scenario.only(|param| values_of(&self.params, param).len() > 1);
         let name = format!("{} {differing}", system.name).trim_end().to_owned();
-        bar.set_message(name.clone());
+        self.bar.set_message(name.clone());
         let trial = Trial {
             system,
             scenario,
@@ -333,13 +550,15 @@ impl Round {
         result.ok()
     }
 
-    /// Adds a metric to each row of this round. `value` computes it from that row and all rows, or returns `None`.
+    /// Gives each line a metric that relates it to others. `value` computes it from the row and all rows of its scenario, as
+    /// they were in that round, or returns `None`.
     pub(crate) fn derive(&mut self, metric: Metric, value: impl Fn(&Row, &[Row]) -> Option<f64>) {
-        let rows = &mut self.results.rows;
-        let values: Vec<Option<f64>> = rows.iter().map(|row| value(row, rows)).collect();
-        for (row, value) in rows.iter_mut().zip(values) {
-            row.put(metric, value);
-        }
+        self.notebook.derive(&[metric], |rows| {
+            let values = Vec::from_iter(rows.iter().map(|row| value(row, rows)));
+            for (row, value) in rows.iter_mut().zip(values) {
+                row.put(metric, value);
+            }
+        });
     }
 }
 
@@ -360,7 +579,7 @@ pub(crate) fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
 mod tests {
     use super::*;
     use crate::parameters::{parameters, parse_parameters};
-    use crate::record::Unit;
+    use crate::record::{Record, Unit};
     use crate::server::Kind;
 
     const CLIENTS: Parameter<u32> = Parameter::new("clients", "1", "");
@@ -372,22 +591,22 @@ mod tests {
     };
 
     fn round(params: &str) -> Round {
+        let record = Record {
+            sections: vec![Section::default()],
+            ..Record::default()
+        };
+        let params = parse_parameters(params.split(' ')).unwrap();
         Round {
-            benchmark: &BENCHMARK,
-            params: parse_parameters(params.split(' ')).unwrap(),
             systems: ["a", "b"]
                 .map(|name| System::new(name, Kind::Peer, []))
                 .into(),
-            testbed: Testbed::default(),
-            number: 0,
-            rounds: 1,
-            output: None,
-            seed: 1,
-            deadline: None,
-            failed: Vec::new(),
-            plan: None,
-            results: Section::default(),
+            ..Round::new(&BENCHMARK, params, Notebook::new(record)).unwrap()
         }
+    }
+
+    fn results(mut round: Round) -> Section {
+        round.notebook.sort();
+        round.notebook.record.sections.remove(0)
     }
 
     #[test]
@@ -399,7 +618,7 @@ mod tests {
             Ok(())
         };
         round.measure_prepared(&mut uses, &mut measure).unwrap();
-        let rows = round.results.rows.iter().step_by(2);
+        let rows = results(round).rows.into_iter().step_by(2);
         let rows = rows.map(|row| {
             format!(
                 "{} {} {:?}",
@@ -430,7 +649,7 @@ mod tests {
             .measure_in_turns(3, &mut |_, _| Ok(()), &mut measure)
             .unwrap();
         assert!(["abbaab", "baabba"].contains(&&*seen), "{seen}");
-        let rows = round.results.rows.iter();
+        let rows = results(round).rows.into_iter();
         assert_eq!(
             Vec::from_iter(rows.map(|row| row.metrics[0].values.clone())),
             [[3.0], [3.0]]
@@ -447,7 +666,8 @@ mod tests {
     #[test]
     fn failed_system_is_named_and_not_measured_again_under_that_load() {
         let mut round = round("clients=1,2");
-        for _ in 0..2 {
+        for number in 0..2 {
+            round.number = number;
             let measured = round.measure_each(|trial, row| {
                 row.put(Metric::detail("x", Unit::Number), 1.0);
                 ensure!(trial.system.name == "a" || trial.get(CLIENTS) == 1, "no");
@@ -455,10 +675,14 @@ mod tests {
             });
             measured.unwrap();
         }
-        assert_eq!(round.results.remarks, ["b clients=2: no"]);
-        assert_eq!(round.results.rows.len(), 6);
-        let [failure] = &round.results.failures[..] else {
-            panic!("{:?}", round.results.failures);
+        let results = results(round);
+        assert_eq!(results.remarks, ["b clients=2: no"]);
+        assert_eq!(
+            Vec::from_iter(results.rows.iter().map(|row| row.lines.len())),
+            [2; 3]
+        );
+        let [failure] = &results.failures[..] else {
+            panic!("{:?}", results.failures);
         };
         assert_eq!(
             (failure.scenario.get(CLIENTS), failure.invalid.as_deref()),

@@ -95,8 +95,7 @@ pub(crate) fn split_systems(round: &mut Round) -> Result<()> {
     let null_responders: Vec<_> = round.systems.extract_if(.., is_null).collect();
     round.split_systems_by(ACK.name)?;
     for system in &mut round.systems {
-        let has_persistence = |setting: &String| setting.starts_with("persistence=");
-        if route(system) == Route::Members && !system.settings.iter().any(has_persistence) {
+        if route(system) == Route::Members && system.settings.given("persistence").is_none() {
             *system = system.with_defaults(DURABLE_OPTIONS);
         }
     }
@@ -117,10 +116,7 @@ pub(super) fn ensure_durable(system: &System) -> Result<()> {
 
 /// The value of `ack` for this system.
 pub(crate) fn of(system: &System) -> Option<&str> {
-    system
-        .settings
-        .iter()
-        .find_map(|setting| setting.strip_prefix("ack="))
+    system.settings.given(ACK.name)
 }
 
 /// Whether the clients of this system send WAIT.

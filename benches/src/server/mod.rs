@@ -33,5 +33,5 @@ pub(crate) use self::programs::{Cores, Pinning, Running, SYNC_TIMEOUT, silent, s
 pub(crate) use self::remote::{Remote, TlsFiles};
 pub(crate) use self::saves::{REWRITE, await_idle, save, save_command, saves_in};
 pub(crate) use self::setup::{BROKER, DELAY, Files, NULL, RDB, REPLICAS, Setup};
-pub(crate) use self::systems::{Kind, Programs, System};
-pub(crate) use self::testbed::{Originals, SystemVersion, Testbed};
+pub(crate) use self::systems::{DOVETAIL, Kind, Programs, System};
+pub(crate) use self::testbed::{OWN_CHECKSUM, Originals, SystemVersion, Testbed, checksum_of_file};

@@ -259,7 +259,7 @@ impl Remote {
     }
 
     /// Asks the server whether it is a node of a cluster, and returns the way to it or to all primaries.
-    pub(super) fn endpoint(&self) -> Result<Endpoint> {
+    pub(crate) fn endpoint(&self) -> Result<Endpoint> {
         let mut endpoint = self.own_endpoint()?;
         let mut client = Client::connect(&endpoint)?;
         if client.info("cluster")?.field("cluster_enabled") == Some("1") {

@@ -14,7 +14,11 @@ use super::peers;
 use super::programs::launch;
 use super::remote::{Remote, Remotes};
 use crate::null::THREADS;
+use crate::parameters::Scenario;
 use crate::plugins;
+
+/// The name of the server that this project builds.
+pub(crate) const DOVETAIL: &str = "dovetail";
 
 /// The role of a measured system in a comparison: Dovetail, an unranked reference, or another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +42,8 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct System {
     pub(crate) name: String,
+    /// The name without the settings.
+    pub(crate) server: String,
     pub(crate) kind: Kind,
     /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
     pub(crate) command: Vec<String>,
@@ -53,8 +59,8 @@ pub(crate) struct System {
     pub(crate) running_at: Option<String>,
     /// The value of the compared parameter, such as `ack`, that this system runs with.
     pub(crate) variant: String,
-    /// The compared parameters that apply to this system, each as `NAME=VALUE`.
-    pub(crate) settings: Vec<String>,
+    /// The compared parameters that apply to this system.
+    pub(crate) settings: Scenario,
     /// Remarks on this system for the reader of the results.
     pub(crate) remarks: Vec<String>,
 }
@@ -68,6 +74,7 @@ impl System {
         let command = command.into_iter().map(str::to_owned).collect();
         Self {
             name: name.to_owned(),
+            server: name.to_owned(),
             kind,
             command,
             options: Vec::new(),
@@ -76,20 +83,27 @@ impl System {
             shards: 0,
             running_at: None,
             variant: String::new(),
-            settings: Vec::new(),
+            settings: Scenario::default(),
             remarks: Vec::new(),
         }
+    }
+
+    /// A backend of Dovetail that runs in this process.
+    pub(crate) fn in_process(name: &str, kind: Kind, settings: Scenario) -> Self {
+        let mut system = Self::new(DOVETAIL, kind, []);
+        name.clone_into(&mut system.name);
+        system.settings = settings;
+        system
     }
 
     /// The null responder with a thread per connection.
     pub(crate) fn null_threads() -> Result<Self> {
         let lab = std::env::current_exe().context("finding this program")?;
         let kind = Kind::Null(THREADS.to_owned());
-        Ok(Self::new(
-            "null-threads",
-            kind,
-            [&*lab.to_string_lossy(), "null"],
-        ))
+        let mut system = Self::new("null", kind, [&*lab.to_string_lossy(), "null"]);
+        system.name = format!("null-{THREADS}");
+        system.settings.push("poller", THREADS);
+        Ok(system)
     }
 
     /// Returns a copy with `options` added to its command line. If an option is given twice, the last value counts.
@@ -280,7 +294,7 @@ impl Programs {
         let beside = lab.with_file_name("dovetail-server");
         let lab = lab.to_string_lossy();
         let kind = || Kind::Dovetail(plugins::default_poller().to_owned());
-        let dovetail = |command: &[&str]| System::new("dovetail", kind(), command.iter().copied());
+        let dovetail = |command: &[&str]| System::new(DOVETAIL, kind(), command.iter().copied());
 
         let mut systems = Vec::new();
         if plugins::needs_server() {

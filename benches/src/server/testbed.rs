@@ -182,8 +182,8 @@ impl Testbed {
     }
 
     /// Returns the versions of all systems that have run, sorted by name.
-    pub(crate) fn into_versions(self) -> Vec<SystemVersion> {
-        let mut versions = self.versions.into_inner();
+    pub(crate) fn versions(&self) -> Vec<SystemVersion> {
+        let mut versions = self.versions.borrow().clone();
         versions.sort_by(|one, other| one.name.cmp(&other.name));
         versions
     }
@@ -205,18 +205,23 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The checksum of this program is kept, because each round asks for it.
 fn checksum_of_program(process: Process) -> Option<u64> {
-    static OWN: LazyLock<Option<u64>> = LazyLock::new(|| read_checksum(Process::current()).ok());
     if process.0 == Process::current().0 {
-        return *OWN;
+        return *OWN_CHECKSUM;
     }
-    read_checksum(process).ok()
+    checksum_of_file(Path::new(&format!("/proc/{}/exe", process.0))).ok()
 }
 
+/// The checksum of this program. It is kept, because each round asks for it.
+pub(crate) static OWN_CHECKSUM: LazyLock<Option<u64>> = LazyLock::new(|| {
+    checksum_of_file(Path::new("/proc/self/exe"))
+        .or_else(|_| checksum_of_file(&std::env::current_exe()?))
+        .ok()
+});
+
 /// Reads the program in pieces, because the page faults of one large buffer would take longer than the checksum.
-fn read_checksum(process: Process) -> io::Result<u64> {
-    let mut program = File::open(format!("/proc/{}/exe", process.0))?;
+pub(crate) fn checksum_of_file(path: &Path) -> io::Result<u64> {
+    let mut program = File::open(path)?;
     let mut hasher = Xxh3::new();
     let mut piece = vec![0; 1 << 16];
     loop {

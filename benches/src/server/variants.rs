@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::peers;
 use super::systems::{Kind, System};
+use crate::load::recorded::Directives;
 use crate::null::THREADS;
 use crate::parameters::{Parameters, owned, values_of};
 use crate::plugins;
@@ -61,8 +62,51 @@ pub(crate) fn has_value(system: &System, param: &str, text: &str) -> bool {
     if param == SERVER {
         return system.name.starts_with(text);
     }
-    let is_applied = |value: &Value| system.settings.contains(&format!("{param}={}", value.name));
+    let is_applied = |value: &Value| system.settings.given(param) == Some(&value.text);
     Value::parse(param, text).is_ok_and(|values| values.iter().any(is_applied))
+}
+
+/// The directive that a parameter sets. Most have its name.
+fn directive_of(param: &str) -> &str {
+    match param {
+        "snapshot" => "snapshot-method",
+        "cold" => "tiered-store",
+        "threads" => "io-threads",
+        other => other,
+    }
+}
+
+/// Whether the setting `param=text` changes nothing on a server with the `present` directives, and the defaults otherwise.
+pub(crate) fn is_present(param: &str, text: &str, present: &Directives) -> bool {
+    let backends = plugins::backends();
+    if let Some((_, directive)) = find(directive_of(param).as_bytes()) {
+        let with = |value: Option<&str>| {
+            let mut config = backends.default_config();
+            if let Some(value) = value {
+                let _checked_before =
+                    directive.set(&mut config, &[value.as_bytes()], Source::FirstLine);
+            }
+            config
+        };
+        let before = with(present.get(directive.name).map(String::as_str));
+        let is_automatic = param == POLLER && text == plugins::default_poller();
+        return is_automatic || directive.has_same_value(&before, &with(Some(text)));
+    }
+
+    let (owner, name) = param.split_once('.').unwrap_or(("", param));
+    let owners = backends
+        .tunables()
+        .into_iter()
+        .filter(|one| owner.is_empty() || one.name == owner);
+    let mut defaults = owners.filter_map(|backend| Some(backend.parameter(name)?.default_text()));
+    let plain = [
+        ("tls", "no"),
+        ("shards", "0"),
+        ("link", "none"),
+        ("persistence", "none"),
+        ("ack", "async"),
+    ];
+    plain.contains(&(param, text)) || defaults.any(|default| default == text)
 }
 
 /// The directive with the name that is most like `name`, for messages.
@@ -183,7 +227,7 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], supported: &[Strin
             let before = variants.len();
             variants.extend(values.iter().filter_map(|value| {
                 let mut variant = value.applied_to(&system, supported)?;
-                variant.settings.push(format!("{param}={}", value.name));
+                variant.settings.push(param, &value.text);
                 Some(variant)
             }));
             if variants.len() > before {
@@ -210,6 +254,8 @@ fn variants_of(system: System, varied: &[(&str, Vec<Value>)], supported: &[Strin
 struct Value {
     /// The text for this value in the name of the system.
     name: String,
+    /// The value as the user can write it.
+    text: String,
     effect: Effect,
 }
 
@@ -276,12 +322,9 @@ impl Value {
                     .chain(links)
                     .collect()
             }
-            "snapshot" => return Self::of_directive("snapshot-method", text),
-            "cold" => return Self::of_directive("tiered-store", text),
-            "threads" => return Self::of_directive("io-threads", text),
             "tls" => return Self::of_tls(text),
             "shards" => return Self::of_shards(text),
-            _ => return Self::of_directive(param, text),
+            _ => return Self::of_directive(directive_of(param), text),
         };
 
         if (param, text) == (POLLER, "all") {
@@ -300,8 +343,15 @@ impl Value {
     }
 
     fn new(name: &str, effect: Effect) -> Self {
-        let name = name.to_owned();
-        Self { name, effect }
+        Self::named(name, name, effect)
+    }
+
+    fn named(name: &str, text: &str, effect: Effect) -> Self {
+        Self {
+            name: name.to_owned(),
+            text: text.to_owned(),
+            effect,
+        }
     }
 
     fn dovetail_only(name: &str, options: &[&str]) -> Self {
@@ -314,8 +364,8 @@ impl Value {
 
     fn of_tls(text: &str) -> Result<Vec<Self>> {
         Ok(vec![match text {
-            "yes" => Self::new("tls", Effect::Tls(true)),
-            "no" => Self::new("plain", Effect::Tls(false)),
+            "yes" => Self::named("tls", text, Effect::Tls(true)),
+            "no" => Self::named("plain", text, Effect::Tls(false)),
             _ => bail!("unknown tls '{text}'; known are yes, no"),
         }])
     }
@@ -326,7 +376,11 @@ impl Value {
             Ok(shards @ 1..=MAX_SHARDS) => (format!("cluster{shards}"), shards),
             _ => bail!("shards={text} is not a whole number from 0 (no cluster) to {MAX_SHARDS}"),
         };
-        Ok(vec![Self::new(&name, Effect::Shards(shards))])
+        Ok(vec![Self::named(
+            &name,
+            &shards.to_string(),
+            Effect::Shards(shards),
+        )])
     }
 
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
@@ -340,7 +394,7 @@ impl Value {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        Ok(vec![Self::new(&shown, effect)])
+        Ok(vec![Self::named(&shown, value, effect)])
     }
 
     fn directive(&self) -> Option<String> {
@@ -559,6 +613,20 @@ mod tests {
         ] {
             let error = systems(text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn setting_is_present_if_it_has_the_default_or_the_recorded_value() {
+        let recorded = Directives::from([("hz".to_owned(), "50".to_owned())]);
+        for (param, same, other) in [
+            ("hz", "50", "10"),
+            ("threads", "1", "2"),
+            ("tls", "no", "yes"),
+            ("2q.kin", "0.25", "0.5"),
+        ] {
+            assert!(is_present(param, same, &recorded), "{param}");
+            assert!(!is_present(param, other, &recorded), "{param}");
         }
     }
 }

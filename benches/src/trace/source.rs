@@ -1,11 +1,11 @@
 //! Lists the traces that the user has chosen, without reading them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, bail, ensure};
-use serde::{Deserialize, Serialize};
 
 use super::files::Folder;
 use super::synthetic::SHAPES;
@@ -23,7 +23,7 @@ pub(crate) struct Source {
 }
 
 /// Tells whether a file has changed, without reading it. It is all zeros if there is no file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) bytes: u64,
     /// The time since 1970.
@@ -31,13 +31,20 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    fn of(path: &Path) -> Option<Self> {
-        let metadata = path.metadata().ok()?;
+    /// `None` unless there is a file.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        let metadata = path.metadata().ok().filter(|metadata| !metadata.is_dir())?;
         let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH);
         Some(Self {
             bytes: metadata.len(),
             modified: modified.unwrap_or_default(),
         })
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes at {:?}", self.bytes, self.modified)
     }
 }
 

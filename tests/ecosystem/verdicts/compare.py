@@ -94,7 +94,12 @@ class Comparison:
     def ask(self, command, *parameters):
         file = self.folder / f"{command}.json"
         words = [self.args.bench, command, "workload=app.txt", *parameters, "--server", self.args.server, "--json", file]
-        done = subprocess.run(words, cwd=self.folder, capture_output=True, text=True)
+        # A disturbed run has no verdict. With the file of an earlier attempt, the command would measure nothing.
+        for _ in range(ATTEMPTS_MAX):
+            file.unlink(missing_ok=True)
+            done = subprocess.run(words, cwd=self.folder, capture_output=True, text=True)
+            if not done.stdout.startswith("No verdict, because other programs"):
+                break
         assert done.returncode == 0 or "no verdict" in done.stderr, done.stderr
 
         text = done.stdout or done.stderr.splitlines()[-1]

@@ -242,91 +242,99 @@ fn round(round: &mut Round) -> Result<()> {
     round.systems.extend(live);
     let contenders = contenders_for(round, first)?;
 
-    round.measure_each(|trial, row| {
-        with_cache(trial, |client, _| {
-            fill(trial, client, &applications[trial.scenario], row)
-        })
-    })?;
-    let sizes = std::mem::take(&mut round.results.rows);
-    if sizes.is_empty() {
-        return Ok(());
-    }
-
-    round.measure_each(|trial, row| {
-        if trial.get(RATE).is_some() {
+    let systems = contenders.iter().map(|one| one.system.clone()).collect();
+    let servers = std::mem::replace(&mut round.systems, systems);
+    round.each_scenario(|round, scenario| {
+        let application = &applications[scenario];
+        let missing = std::mem::replace(&mut round.systems, servers.clone());
+        let (sizes, rate) = calibrate(round, scenario, application)?;
+        if sizes.is_empty() {
             return Ok(());
         }
-        with_cache(trial, |client, _| {
-            limit(
-                client,
-                maxmemory(trial, &sizes)?,
-                &Setup::of_policy("allkeys-lru"),
-            )?;
-            row.put(SPEED, speed(trial, client, &applications[trial.scenario])?);
+
+        round.systems = missing;
+        round.measure_each(|trial, row| {
+            let contender = contenders.iter().find(|one| one.system == *trial.system);
+            let contender = contender.context("the system is unknown")?;
+            let rate = rate.context("no server's speed could be measured")?;
+            let maxmemory = maxmemory(trial, &sizes)?;
+
+            with_cache(trial, |client, process| {
+                limit(
+                    client,
+                    maxmemory,
+                    &Setup::of_settings(&trial.system.settings),
+                )?;
+                measure(trial, client, process, application, rate, row)
+            })?;
+            row.put(MAXMEMORY, maxmemory);
+
+            let is_same = |other: &Row| other.system == contender.server;
+            let size = |name| values_beside(row, &sizes, name, is_same).next();
+            if trial.is_first
+                && let Some(trace) = trace_of(scenario)
+                && let Some((growth, fixed)) = size(GROWTH).zip(size(FIXED))
+            {
+                simulate(
+                    trial,
+                    &contender.variant,
+                    trace,
+                    (maxmemory - fixed) / growth,
+                    row,
+                )?;
+                row.put(PER_KEY, growth / trace.distinct() as f64);
+            }
             Ok(())
         })
     })?;
-    let speeds = std::mem::take(&mut round.results.rows);
-    let rate_of = |scenario: &Scenario| {
-        let rows = speeds.iter().filter(|row| row.scenario == *scenario);
-        let slowest = rows.filter_map(|row| row.get(SPEED)).reduce(f64::min);
-        let given = scenario.get(RATE).map(f64::from);
-        given.or(slowest.map(|rate| RATE_SHARE * rate))
-    };
-
-    round.systems = contenders.iter().map(|one| one.system.clone()).collect();
-    round.measure_each(|trial, row| {
-        let contender = contenders
-            .iter()
-            .find(|one| one.system.name == trial.system.name);
-        let contender = contender.context("the system is unknown")?;
-        let rate = rate_of(trial.scenario).context("no server's speed could be measured")?;
-        let maxmemory = maxmemory(trial, &sizes)?;
-
-        with_cache(trial, |client, process| {
-            limit(
-                client,
-                maxmemory,
-                &Setup::of_settings(&trial.system.settings),
-            )?;
-            measure(
-                trial,
-                client,
-                process,
-                &applications[trial.scenario],
-                rate,
-                row,
-            )
-        })?;
-        row.put(MAXMEMORY, maxmemory);
-
-        let is_same = |other: &Row| other.system == contender.server;
-        let size = |name| values_beside(row, &sizes, name, is_same).next();
-        if trial.is_first
-            && let Some(trace) = trace_of(trial.scenario)
-            && let Some((growth, fixed)) = size(GROWTH).zip(size(FIXED))
-        {
-            simulate(
-                trial,
-                &contender.variant,
-                trace,
-                (maxmemory - fixed) / growth,
-                row,
-            )?;
-            row.put(PER_KEY, growth / trace.distinct() as f64);
-        }
-        Ok(())
-    })?;
 
     round.derive(ABOVE_PEERS, |row, all| {
-        let is_same_policy_peer =
-            |peer: &Row| peer.kind == Kind::Peer && policy_setting(peer) == policy_setting(row);
+        let is_same_policy_peer = |peer: &Row| {
+            peer.kind == Kind::Peer
+                && peer.settings.given(POLICY.name) == row.settings.given(POLICY.name)
+        };
         Some(
             row.get(HIT_RATIO)?
                 - values_beside(row, all, HIT_RATIO, is_same_policy_peer).reduce(f64::max)?,
         )
     });
     Ok(())
+}
+
+/// Returns a row with the memory that each server needs without a limit, and the request rate for all of them.
+fn calibrate(
+    round: &mut Round,
+    scenario: &Scenario,
+    application: &Application,
+) -> Result<(Vec<Row>, Option<f64>)> {
+    round.measure_each(|trial, row| {
+        with_cache(trial, |client, _| fill(trial, client, application, row))
+    })?;
+    let sizes = std::mem::take(&mut round.results.rows);
+    if sizes.is_empty() || scenario.has(RATE) {
+        return Ok((sizes, scenario.get(RATE).map(f64::from)));
+    }
+
+    round.measure_each(|trial, row| {
+        with_cache(trial, |client, _| {
+            limit(
+                client,
+                maxmemory(trial, &sizes)?,
+                &Setup::of_policy("allkeys-lru"),
+            )?;
+            row.put(SPEED, speed(trial, client, application)?);
+            Ok(())
+        })
+    })?;
+    let speeds = round
+        .results
+        .rows
+        .drain(..)
+        .filter_map(|row| row.get(SPEED));
+    Ok((
+        sizes,
+        speeds.reduce(f64::min).map(|slowest| RATE_SHARE * slowest),
+    ))
 }
 
 /// The servers that `live=` names. It fails without the consent to empty them.
@@ -345,12 +353,6 @@ fn put_recording(round: &mut Round, application: &Application) {
         round.results.recorded_directives = application.directives.clone();
         round.results.private_text = Some(family_table::text(path, &application.families));
     }
-}
-
-fn policy_setting(row: &Row) -> Option<&String> {
-    row.settings
-        .iter()
-        .find(|setting| setting.starts_with("policy="))
 }
 
 /// A server with a setup.
@@ -440,7 +442,7 @@ fn contenders(
                 .extend(database.map(|db| format!(" in database {db}")));
             // The screen names a row by its settings.
             let setup = Setup { policy, database }.settings();
-            system.settings = [setup, variant.labels(), system.settings].concat();
+            system.settings = setup.and(&variant.columns()).and(&system.settings);
             all.push(Contender {
                 system,
                 server: server.name.clone(),
@@ -467,6 +469,7 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
 
     let mut all = Vec::new();
     for source in &sources {
+        round.note_file(TRACE.name, &source.name, source.stamp);
         let trace = selection.load_one(source)?;
         if trace.stats.operations.is_some() {
             let remark = format!(

@@ -6,17 +6,19 @@
 
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
+use super::setup::DATABASE;
 use crate::benchmarks::eviction::WORKLOAD;
 use crate::benchmarks::eviction::{
     CPU, EVICTABLE, LIMIT, LOST, MAXMEMORY, MISSES, NO_OTHER_KEYS, OTHERS_WITH_TTL, OWN_DATABASE,
     PERMANENT_KEYS, POLICY_OF_DATABASES, PROTECTS, REFUSED, Setup, TOO_SHORT, UNCHECKED_DATABASE,
     UNSEEN_KEYS,
 };
+use crate::parameters::values_of;
+use crate::record::row::POLICY;
 use crate::record::{Metric, Row, Section};
+use crate::report::screen::baseline::{changes_nothing_else, in_fixed_order};
 use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
-use crate::report::screen::{
-    Advice, Screen, directives_of, name_cell, with_short_names, with_unit,
-};
+use crate::report::screen::{Advice, Screen, directives_of, name_cell, other_settings, with_unit};
 use crate::report::{Table, number, thousands};
 use crate::server::Kind;
 
@@ -46,7 +48,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     let is_cache = first.series(MISSES).is_some();
     let advisor = Advisor {
         section,
-        rows: &rows,
+        rows: &in_fixed_order(section, &rows, POLICY),
     };
     let advice = match first.scenario.get(WORKLOAD) {
         _ if !is_cache => advisor.without_cache(),
@@ -63,7 +65,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         )
     };
     let mut explanation = vec![ABOUT_SCOPES.to_owned(), columns.to_owned()];
-    if !section.recorded_directives.is_empty() && !rows.iter().any(is_present) {
+    if !section.recorded_directives.is_empty() && advisor.present().is_none() {
         explanation.push("The setup of the recorded server was not measured.".to_owned());
     }
     if !advice.directives.is_empty() && advisor.maxmemory() == AUTO {
@@ -99,35 +101,47 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
 
 /// The rows with their names on the screen, such as "allkeys-lru in database 1 (present)".
 fn named_rows(section: &Section) -> Vec<Row> {
-    let directives = &section.recorded_directives;
-    let present = Setup::present(directives);
-    let mut rows = with_short_names(section, "policy");
-    for row in &mut rows {
-        row.system = row.system.replace(" database=", " in database ");
-    }
-    if let Some(row) = rows.iter_mut().find(|row| Some(setup_of(row)) == present) {
-        row.system += if directives.is_empty() {
-            DEFAULT
+    let baseline = baseline_of(section).map(Row::key);
+    let mark = if section.recorded_directives.is_empty() {
+        DEFAULT
+    } else {
+        PRESENT
+    };
+    let named = |row: &Row| {
+        let mark = if Some(row.key()) == baseline {
+            mark
         } else {
-            PRESENT
+            ""
         };
-    }
-    rows
+        Row {
+            system: name_of(section, row) + mark,
+            ..row.clone()
+        }
+    };
+    section.rows.iter().map(named).collect()
+}
+
+/// The row with the setup of the recorded server, or else with the default one.
+fn baseline_of(section: &Section) -> Option<&Row> {
+    let present = Setup::present(&section.recorded_directives)?;
+    let rows = section.rows.iter().filter(|row| setup_of(row) == present);
+    rows.min_by_key(|row| (!changes_nothing_else(section, row, POLICY), row.key()))
 }
 
 fn setup_of(row: &Row) -> Setup {
     Setup::of_settings(&row.settings)
 }
 
-fn is_present(row: &Row) -> bool {
-    row.system.ends_with(PRESENT)
-}
-
 /// The name of a row in a sentence.
-fn name_of(row: &Row) -> &str {
-    row.system
-        .trim_end_matches(PRESENT)
-        .trim_end_matches(DEFAULT)
+fn name_of(section: &Section, row: &Row) -> String {
+    let mut name = setup_of(row).policy;
+    for (param, value) in other_settings(section, row, POLICY).pairs() {
+        name += &match param {
+            DATABASE => format!(" in database {value}"),
+            _ => format!(" {param}={value}"),
+        };
+    }
+    name
 }
 
 /// Whether `metric` is above 0.
@@ -214,6 +228,18 @@ struct Advisor<'a> {
 }
 
 impl<'a> Advisor<'a> {
+    /// The row with the setup of the recorded server.
+    fn present(&self) -> Option<&'a Row> {
+        let baseline =
+            baseline_of(self.section).filter(|_| !self.section.recorded_directives.is_empty())?;
+        self.rows.iter().find(|row| row.key() == baseline.key())
+    }
+
+    fn is_present(&self, row: &Row) -> bool {
+        self.present()
+            .is_some_and(|present| present.key() == row.key())
+    }
+
     /// The sentences that say so, if the misses are no basis for a ranking.
     fn too_short(&self) -> Option<String> {
         self.rows[0]
@@ -275,8 +301,8 @@ impl<'a> Advisor<'a> {
 
     /// Whether the recorded server is known to have `noeviction`.
     fn never_evicts(&self) -> bool {
-        let mut rows = self.rows.iter();
-        rows.any(|row| is_present(row) && setup_of(row).policy == NO_EVICTION)
+        self.present()
+            .is_some_and(|row| setup_of(row).policy == NO_EVICTION)
     }
 
     fn no_eviction(&self, reason: &str) -> Advice {
@@ -308,7 +334,7 @@ impl<'a> Advisor<'a> {
             ))?;
             Some(format!(
                 "For the keys that look like a cache, {} has the fewest misses: {}.",
-                name_of(best),
+                name_of(self.section, best),
                 misses(best)
             ))
         };
@@ -319,6 +345,18 @@ impl<'a> Advisor<'a> {
     fn for_cache(&self) -> Advice {
         if self.too_short().is_none() && Ranking::by(self.rows, MISSES).is_none() {
             return Advice::without_verdict(TOO_FEW_ROUNDS);
+        }
+
+        let is_measured = |policy: &str| self.rows.iter().any(|row| setup_of(row).policy == policy);
+        if let Some(present) = Setup::present(&self.section.recorded_directives)
+            && present.policy != NO_EVICTION
+            && !is_measured(&present.policy)
+            && !values_of(&self.section.compared, POLICY).is_empty()
+        {
+            return Advice::without_verdict(format!(
+                "No verdict, because your present policy was not measured. Leave out policy=, or add {} to it.",
+                present.policy
+            ));
         }
 
         let first = &self.rows[0];
@@ -340,7 +378,7 @@ impl<'a> Advisor<'a> {
         {
             let text = format!(
                 "If any key may be lost, use {}: it misses {} of the reads.",
-                name_of(any),
+                name_of(self.section, any),
                 misses(any)
             );
             self.recommend(&mut advice, any, text);
@@ -356,7 +394,7 @@ impl<'a> Advisor<'a> {
                 .iter()
                 .filter(|row| takes_all_writes(row) && suitable(row)),
         );
-        let present = rows.iter().copied().find(|row| is_present(row));
+        let present = rows.iter().copied().find(|row| self.is_present(row));
 
         // Moving a cache is work. A volatile policy refuses writes once the application stores entries without a TTL.
         let drawback = |row: &Row| {
@@ -385,9 +423,9 @@ impl<'a> Advisor<'a> {
 
     /// Says whether to change the setup to that of `row`, and what that brings.
     fn verdict(&self, row: &Row) -> String {
-        let name = name_of(row);
+        let name = name_of(self.section, row);
         let action = match setup_of(row).database {
-            _ if is_present(row) => format!("Keep {name}"),
+            _ if self.is_present(row) => format!("Keep {name}"),
             Some(db) if !row.has_note(OWN_DATABASE) => {
                 format!("Move the cache to database {db}, and use {name}")
             }
@@ -397,12 +435,14 @@ impl<'a> Advisor<'a> {
             return format!("{action}.");
         }
 
-        let comparison = match self.rows.iter().find(|row| is_present(row)) {
-            _ if is_present(row) => ", and no safe setup saves more than 5 % of that".to_owned(),
+        let comparison = match self.present() {
+            _ if self.is_present(row) => {
+                ", and no safe setup saves more than 5 % of that".to_owned()
+            }
             Some(present) => format!(
                 ", against {} with the present {}",
                 misses(present),
-                name_of(present)
+                name_of(self.section, present)
             ),
             None => String::new(),
         };
@@ -474,10 +514,7 @@ mod tests {
                 &[1.001 * misses, misses].repeat(4),
             );
             row.kind = Kind::Dovetail(String::new());
-            row.settings = format!("policy={settings}")
-                .split(' ')
-                .map(str::to_owned)
-                .collect();
+            row.settings = crate::parameters::scenario(&format!("policy={settings}"));
             row.put(REFUSED, refused);
             row.put(LOST, (scenario != "workload=a").then_some(0.0));
             row.put(MAXMEMORY, 1e6);

@@ -4,7 +4,11 @@ use dovetail_seam::eviction::{NO_EVICTION, Scope};
 
 use super::application::OtherKeys;
 use crate::load::recorded::Directives;
+use crate::parameters::Scenario;
+use crate::record::row;
 
+/// The setting of a row whose policy applies only to this database.
+pub(super) const DATABASE: &str = "database";
 const POLICY: &str = "maxmemory-policy";
 pub(crate) const POLICY_OF_DATABASES: &str = "maxmemory-policy-db";
 
@@ -39,24 +43,20 @@ impl Setup {
         Some(Self { policy, database })
     }
 
-    /// The words that stand for the setup among the settings of a row.
-    pub(super) fn settings(&self) -> Vec<String> {
-        let database = self.database.map(|db| format!("database={db}"));
-        [format!("policy={}", self.policy)]
-            .into_iter()
-            .chain(database)
-            .collect()
+    /// The settings of a row that stand for the setup.
+    pub(super) fn settings(&self) -> Scenario {
+        let mut settings = Scenario::default();
+        settings.push(row::POLICY, &self.policy);
+        if let Some(db) = self.database {
+            settings.push(DATABASE, &db.to_string());
+        }
+        settings
     }
 
-    pub(crate) fn of_settings(settings: &[String]) -> Self {
-        let value = |prefix| {
-            settings
-                .iter()
-                .find_map(|setting| setting.strip_prefix(prefix))
-        };
+    pub(crate) fn of_settings(settings: &Scenario) -> Self {
         Self {
-            policy: value("policy=").unwrap_or_default().to_owned(),
-            database: value("database=").and_then(|db| db.parse().ok()),
+            policy: settings.given(row::POLICY).unwrap_or_default().to_owned(),
+            database: settings.given(DATABASE).and_then(|db| db.parse().ok()),
         }
     }
 
@@ -105,7 +105,7 @@ mod tests {
             let directives = directives.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let present = Setup::present(&directives.into());
             assert_eq!(
-                present.map(|setup| setup.settings().join(" ")).as_deref(),
+                present.map(|setup| setup.settings().to_string()).as_deref(),
                 settings
             );
         }

@@ -16,11 +16,9 @@ mod over_traces;
 pub(crate) mod reference;
 pub(crate) mod replay;
 mod report;
-mod results;
 mod runner;
 mod sampling;
 mod served;
-mod shard;
 mod size;
 mod workers;
 
@@ -35,7 +33,6 @@ use self::metadata::Metadata;
 use self::reference::REFERENCES;
 use self::replay::{Outcome, Policy, Settings};
 
-use self::shard::Shard;
 use self::size::CacheSize;
 use self::workers::{Plan, Setup};
 use super::common::CORES;
@@ -46,9 +43,9 @@ use crate::parameters::{
 use crate::plugins;
 use crate::record::{Metric, Row, Section, Unit, distinct};
 use crate::round::{Benchmark, Round};
-use crate::server::{Counters, Kind, System};
+use crate::server::{Counters, DOVETAIL, Kind, System};
 use crate::sweep::{self, Variant};
-use crate::trace::{Format, Separator, TimeUnit, Trace};
+use crate::trace::{Format, Separator, TimeUnit, Trace, TraceStats};
 
 /// The parameters that choose traces.
 pub(super) const TRACE: Parameter<&str> = Parameter::new(
@@ -154,7 +151,6 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         TRACE_REQUESTS,
         SAMPLE,
         THREADS,
-        SHARD,
     ],
     uses_servers: Only::Never,
     rounds: 5,
@@ -166,7 +162,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     limit: |params| METADATA.first_in(params).is_none().then_some(FREE_METADATA),
     blocks: report::blocks,
     exported: report::exported,
-    upgrade: add_percent_signs,
+    upgrade,
     ..Benchmark::DEFAULT
 };
 
@@ -207,13 +203,6 @@ const THREADS: Parameter<Option<u32>> = Parameter::new(
     "replays at a time, each of which needs memory; default: one for each core",
 )
 .within(1.0, runner::MAX_THREADS as f64)
-.with_role(Role::Execution);
-const SHARD: Parameter<Option<&str>> = Parameter::new(
-    "shard",
-    "",
-    "the share of the traces that this job takes, such as 2/8; compare joins the --json files",
-)
-.checked_by(Shard::normalized)
 .with_role(Role::Execution);
 
 /// The labels of the results that the report also summarizes over all traces.
@@ -270,9 +259,8 @@ fn system_of(variant: &Variant) -> System {
     } else {
         Kind::Dovetail(name.clone())
     };
-    let mut system = System::new(&name, kind, []);
-    system.settings = variant.labels();
-    system
+    let policy = Scenario(vec![(POLICY.name.to_owned(), variant.policy.clone())]);
+    System::in_process(&name, kind, policy.and(&variant.columns()))
 }
 
 /// The policies that the user has asked for, or else all. `belady` is left to [`baselines_of`].
@@ -306,8 +294,8 @@ fn baselines_of(round: &Round) -> Vec<&'static str> {
     given.into_iter().map(Baseline::name).collect()
 }
 
-fn is_long(trace: &Trace) -> bool {
-    trace.stats.requests > LONG_TRACE
+fn is_long(trace: &TraceStats) -> bool {
+    trace.requests > LONG_TRACE
 }
 
 /// The number of requests that the parameter `warm-up` stands for. Fails if none would be left.
@@ -369,11 +357,12 @@ fn round(round: &mut Round) -> Result<()> {
         scenarios,
         slow_baseline: variants.iter().position(is_slow_baseline),
         variants,
-        rounds: round.number..round.number + round.rounds,
         seed: round.seed,
         deadline: round.deadline,
     };
-    round.results = runner::run(round, &plan)?;
+    runner::run(round, &plan)?;
+    let relations = [AGAINST_FIFO, ABOVE_FIFO, BELOW_BELADY, GAP, CPU_OVER_RANDOM];
+    round.notebook.derive(&relations, relate_to_baselines);
     Ok(())
 }
 
@@ -381,7 +370,9 @@ fn round(round: &mut Round) -> Result<()> {
 /// of one scenario in one round.
 fn relate_to_baselines(rows: &mut [Row]) {
     let value_of_policy = |policy: &str, metric: Metric| {
-        let row = rows.iter().find(|row| row.system == policy)?;
+        let row = rows
+            .iter()
+            .find(|row| row.settings.text(POLICY) == policy)?;
         row.get(metric)
     };
     let fifo = value_of_policy("fifo", HIT_RATIO);
@@ -404,10 +395,7 @@ fn relate_to_baselines(rows: &mut [Row]) {
             AGAINST_FIFO,
             both.map(|(misses, above)| 100.0 * (misses / (misses + above))),
         );
-        // It is shown right after the miss ratio.
-        if row.get(AGAINST_FIFO).is_some() {
-            row.metrics[1..].rotate_right(1);
-        }
+        row.round_for_json();
     }
 }
 
@@ -427,7 +415,7 @@ fn settings_of(setup: &Setup, variant: &Variant) -> Settings {
 /// reported for the reference policies, and not worth the time of a long trace.
 fn is_worth_repeating(setup: &Setup, variant: &Variant) -> Result<bool> {
     let policy = Policy::named(&variant.policy)?;
-    let is_timed = matches!(policy, Policy::Served(..)) && !is_long(&setup.trace);
+    let is_timed = matches!(policy, Policy::Served(..)) && !is_long(&setup.trace.stats);
     Ok(is_timed || !policy.is_deterministic(&settings_of(setup, variant))?)
 }
 
@@ -589,9 +577,17 @@ fn need_of_policies(params: &Parameters, param: &str) -> Option<String> {
     (!is_used).then(|| format!("policy={}", users.join(" or ")))
 }
 
-/// Updates a sweep from the time when each cache size was a percentage. Only such sweeps have the parameter `cores`.
-fn add_percent_signs(section: &mut Section) {
-    for Row { scenario, .. } in &mut section.rows {
+/// In results of version 1, the policy was only the name of its row. In the oldest, which have the parameter `cores`, each
+/// cache size was a percentage.
+fn upgrade(section: &mut Section) {
+    for row in &mut section.rows {
+        let policy = row.system.split(' ').next().unwrap_or_default();
+        row.settings
+            .0
+            .insert(0, (POLICY.name.to_owned(), policy.to_owned()));
+        DOVETAIL.clone_into(&mut row.server);
+
+        let scenario = &mut row.scenario;
         if scenario.has(CORES) {
             *scenario = scenario.only(|param| param != CORES.name);
             scenario.set(CACHE.name, &format!("{}%", scenario.text(CACHE)));

@@ -8,6 +8,8 @@ use crate::parameters::Scenario;
 use crate::record::{Metric, Row, Section, Unit, distinct};
 use crate::report::boxes::{BoxPlot, Distribution};
 use crate::report::comparison::{Comparison, Line, Score, comparisons};
+use crate::report::look::Subject;
+use crate::report::style::Style;
 use crate::report::{Table, optional};
 
 /// Compares the misses of each policy with those of FIFO, for each cache size. Each trace contributes one value: the
@@ -52,25 +54,16 @@ fn metric_over_traces(rows: &[Row], common: &Scenario, metric: Metric) -> Option
     has_several.then_some(all)
 }
 
-/// The name of a scenario for the title of a figure, which must give the unit of the cache size.
-pub(super) fn figure_title(scenario: &Scenario) -> String {
-    let mut titled = scenario.clone();
-    for (param, size) in &mut titled.0 {
-        if param == CACHE.name {
-            *size = match CacheSize::parse(size) {
-                Ok(CacheSize::Objects(_)) => format!("cache size {size} objects"),
-                _ => format!("cache size {}", size.replace('%', " %")),
-            };
-        }
-    }
-    titled.short_name()
-}
-
 /// A box plot of the results from [`over_traces`] for each cache size.
-pub(super) fn box_plots(all: &Comparison) -> Vec<BoxPlot> {
+pub(super) fn box_plots(all: &Comparison, style: &Style) -> Vec<BoxPlot> {
+    let legend = all.legend(style);
     let policy = |score: &Score| {
         let values = (!score.is_invalid).then(|| Distribution::of(&score.values));
-        (score.system.clone(), values)
+        (
+            legend.label(&score.columns),
+            Subject::of(&score.columns),
+            values,
+        )
     };
     let plot = |line: &Line| {
         let traces = line.scores.iter().map(|score| score.values.len()).max();
@@ -80,7 +73,7 @@ pub(super) fn box_plots(all: &Comparison) -> Vec<BoxPlot> {
         };
         BoxPlot {
             name: line.scenario.short_name(),
-            title: format!("{traces}, {}", figure_title(&line.scenario)),
+            title: format!("{traces}, {}", style.describe(&line.scenario)),
             metric: AGAINST_FIFO.label(),
             baseline: 100.0,
             boxes: line.scores.iter().map(policy).collect(),
@@ -213,7 +206,10 @@ mod tests {
         let all = misses((83..102).chain([152]).rev()).unwrap();
         let expected = "cache 10%|lru|20|95.00|83.00|84.50|92.50|100.50|152.00|2";
         assert_eq!(distribution_table(&all).rows[1].join("|"), expected);
-        assert_eq!(box_plots(&all)[0].title, "20 traces, cache size 10 %");
+        assert_eq!(
+            box_plots(&all, &Style::default())[0].title,
+            "20 traces, cache size 10 %"
+        );
     }
 
     #[test]

@@ -1,15 +1,13 @@
-//! The report of `miss-ratio`: cache sizes as axes, summaries over the traces, and one table with all results.
+//! The report of `miss-ratio`: summaries over the traces, and one table with the medians of all rows.
 
 use super::{
     AGAINST_FIFO, BYTE_MISS_RATIO, CACHE, CAPACITY, CacheSize, EVICTIONS, EXPIRED, HITS,
     MISS_RATIO, REFUSED_WRITES, TRACE, TRACES, UNKNOWN_TTLS, over_traces,
 };
 use crate::measure::Stats;
-use crate::parameters::Scenario;
 use crate::record::{Metric, Row, Section, distinct};
 use crate::report::blocks::{self, Block, shortened};
-use crate::report::comparison::Comparison;
-use crate::report::{Table, curves, traces};
+use crate::report::{Table, traces};
 
 /// The metrics in [`results_table`]. They depend only on the trace, the parameters and the seed.
 const EXACT_METRICS: [Metric; 9] = [
@@ -29,7 +27,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
     let mut blocks: Vec<_> = blocks::of_traces(section).into_iter().collect();
     if let Some(all) = over_traces::over_traces(&rows, &common) {
         let mut block = Block::new(&all.label, Some(over_traces::distribution_table(&all)));
-        block.boxes = over_traces::box_plots(&all);
+        block.boxes = over_traces::box_plots(&all, &section.style());
         block.caption += "; each trace counts once";
         blocks.push(block);
     }
@@ -38,32 +36,12 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         let misses = over_traces::miss_ratio_table(&rows, &common);
         blocks.extend(misses.map(|(title, table)| Block::new(&title, Some(table))));
     } else {
-        blocks.extend(blocks::of_rows(&rows, |comparison| {
-            block_of(comparison, &common)
-        }));
+        blocks.extend(blocks::of_rows(section, &rows));
     }
 
     let summary = over_traces::summary_table(&rows);
     blocks.extend(summary.map(|table| Block::new("all traces and sizes", Some(table))));
     blocks
-}
-
-/// The block of one metric, with a chart over each kind of cache size.
-fn block_of(comparison: &Comparison, common: &Scenario) -> Block {
-    let parts = by_kind_of_size(comparison, curves::POINTS);
-    let charts: Option<Vec<_>> = parts.iter().map(curves::of_comparison).collect();
-    let mut block = Block::of_comparison(comparison, common, charts.map(|all| all.concat()));
-
-    let title = |mut scenario: Scenario| {
-        scenario
-            .0
-            .extend(common.only(|param| param == CACHE.name).0);
-        over_traces::figure_title(&scenario)
-    };
-    block
-        .charts
-        .extend(curves::of_sweeps(comparison, common, title));
-    block
 }
 
 pub(super) fn exported(section: &Section) -> Vec<(&'static str, Table)> {
@@ -125,62 +103,13 @@ fn results_table(section: &Section) -> Table {
     table
 }
 
-/// Splits a comparison by the kind of its cache sizes, because percentages, objects and bytes cannot share an axis. If a
-/// part has at least `points` sizes, they become numbers, and their parameter gets the title of the axis as its name.
-fn by_kind_of_size(comparison: &Comparison, points: usize) -> Vec<Comparison> {
-    let kind_of = |size: Option<CacheSize>| size.as_ref().map(std::mem::discriminant);
-    let sizes = comparison
-        .lines
-        .iter()
-        .map(|line| CacheSize::of(&line.scenario));
-    let sizes = distinct(sizes);
-
-    let mut parts = Vec::new();
-    for kind in distinct(sizes.iter().copied().map(kind_of)) {
-        let mut part = comparison.clone();
-        part.lines
-            .retain(|line| kind_of(CacheSize::of(&line.scenario)) == kind);
-
-        let own = sizes
-            .iter()
-            .flatten()
-            .filter(|&&size| kind_of(Some(size)) == kind);
-        if let Some(&smallest) = own.clone().min()
-            && own.count() >= points
-        {
-            let (title, unit) = axis_from(smallest);
-            let pairs = part.lines.iter_mut().flat_map(|line| &mut line.scenario.0);
-            for (param, value) in pairs.filter(|(param, _)| param == CACHE.name) {
-                let amount = match CacheSize::parse(value) {
-                    Ok(CacheSize::Millionths(share)) => share.into(),
-                    Ok(CacheSize::Objects(amount) | CacheSize::Bytes(amount)) => amount,
-                    Err(_) => continue,
-                };
-                title.clone_into(param);
-                *value = (amount as f64 / unit as f64).to_string();
-            }
-        }
-        parts.push(part);
-    }
-    parts
-}
-
-/// The title and the unit of an axis that begins at this size.
-fn axis_from(smallest: CacheSize) -> (&'static str, u64) {
-    match smallest {
-        CacheSize::Millionths(_) => ("cache size, % of the working set", 10_000),
-        CacheSize::Objects(_) => ("cache size, objects", 1),
-        CacheSize::Bytes(bytes) if bytes >= 1 << 30 => ("cache size, GiB", 1 << 30),
-        CacheSize::Bytes(bytes) if bytes >= 1 << 20 => ("cache size, MiB", 1 << 20),
-        CacheSize::Bytes(_) => ("cache size, KiB", 1 << 10),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::record::row::row;
     use crate::report::comparison::comparisons;
+    use crate::report::curves;
+    use crate::report::style::Style;
     use crate::report::{bars, look};
 
     #[test]
@@ -189,7 +118,9 @@ mod tests {
             "1%", "0.3%", "10%", "100", "1k", "10k", "64mb", "512mb", "1gb",
         ];
         let rows = sizes.map(|size| row(&format!("cache={size}"), "lru", MISS_RATIO, &[1.0]));
-        let charts_of = |rows| block_of(&comparisons(rows)[0], &Scenario::default()).charts;
+        let charts_of = |rows| {
+            curves::of_scenarios(&comparisons(rows)[0], &Style::default()).unwrap_or_default()
+        };
         let charts = charts_of(&rows[..]);
         let axes = charts
             .iter()
@@ -207,11 +138,10 @@ mod tests {
 
     /// The block of miss ratios for systems such as `2q kin=0.1`. The first has 10 %, the second 11 %, and so on.
     fn swept(systems: &[&str]) -> Block {
-        let row = |(misses, system): (u32, &&str)| Row {
-            settings: system.split(' ').skip(1).map(str::to_owned).collect(),
-            ..row(
+        let row = |(misses, system): (u32, &&str)| {
+            row(
                 "trace=web12 cache=10%",
-                system,
+                &format!("policy={system}"),
                 MISS_RATIO,
                 &[f64::from(misses)],
             )
@@ -230,14 +160,14 @@ mod tests {
         let [chart] = &block.charts[..] else {
             panic!("{:?}", block.charts);
         };
-        assert_eq!(chart.title, "web12, cache size 10 %, by kin");
+        assert_eq!(chart.name, "web12, by kin");
         let lines = chart
             .series
             .iter()
             .map(|line| format!("{}: {:?}", line.name, line.points));
         let expected = [
-            "2q: [(0.1, 11.0), (0.25, 12.0), (0.5, 10.0)]",
-            "fifo: [(0.1, 13.0), (0.5, 13.0)]",
+            "2Q: [(0.1, 11.0), (0.25, 12.0), (0.5, 10.0)]",
+            "FIFO: [(0.1, 13.0), (0.5, 13.0)]",
         ];
         assert_eq!(Vec::from_iter(lines), expected);
         assert!(chart.file().contains(">Parameter kin<"));
@@ -248,7 +178,7 @@ mod tests {
         let column = Vec::from_iter(table.rows.iter().map(|cells| cells[4].as_str()));
         assert_eq!(column, ["kin", "0.5", "0.1", "0.25", ""]);
 
-        assert_eq!(swept(&systems[..3]).charts[0].series[0].name, "2q");
+        assert_eq!(swept(&systems[..3]).charts[0].series[0].name, "");
         assert!(swept(&systems[1..]).charts.is_empty());
     }
 
@@ -262,7 +192,7 @@ mod tests {
                     let of_policy = |policy| row(&scenario, policy, AGAINST_FIFO, &[90.0]);
                     section
                         .rows
-                        .extend(["exact-lfu", "exact-lru"].map(of_policy));
+                        .extend(["policy=exact-lfu", "policy=exact-lru"].map(of_policy));
                 }
             }
 
@@ -273,8 +203,12 @@ mod tests {
                 Some(chart) => chart.file(),
                 None => bars::of_metric("", &metric.bars, bars::DOCUMENT).file(),
             };
-            let colour = look::of_policy("exact-lfu").unwrap().colour.hex();
-            for svg in [boxes.boxes[0].figure().file(), picture] {
+            let colour = look::Subject::policy("exact-lfu")
+                .policy_look()
+                .unwrap()
+                .colour
+                .hex();
+            for svg in [boxes.boxes[0].figure(400.0).file(), picture] {
                 assert!(svg.contains(">LFU<") && svg.contains(&colour), "{svg}");
                 assert!(!svg.contains("/data") && !svg.contains(".csv"), "{svg}");
             }
@@ -292,6 +226,6 @@ mod tests {
         let charts = swept(&Vec::from_iter(systems.iter().map(String::as_str))).charts;
         let lines = charts.iter().flat_map(|chart| &chart.series);
         let lines = Vec::from_iter(lines.map(|line| (line.name.as_str(), line.points.len())));
-        assert_eq!(lines, [("2q kout=1", 3), ("2q kout=2", 3)]);
+        assert_eq!(lines, [("kout 1", 3), ("kout 2", 3)]);
     }
 }

@@ -3,23 +3,20 @@
 //! A thread loads the next trace only if no replay is waiting. A trace is dropped with its last replay, so at most one
 //! trace per thread is open, and all threads have work whether there are many small traces or a few large ones.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::results::{Entry, Loaded, Replay, TraceResults};
 use super::size::CacheSize;
-use super::{CACHE, is_long, is_worth_repeating, replay_of, row_of, warm_up_of};
+use super::{CACHE, is_long, is_worth_repeating, replay_of, row_of, system_of, warm_up_of};
 use crate::parameters::Scenario;
-use crate::record::add_new;
+use crate::record::{Row, add_new};
 use crate::report::print_text;
 use crate::round::order;
 use crate::sweep::Variant;
-use crate::trace::{Source, Trace, TraceSelection};
+use crate::trace::{Source, Trace, TraceSelection, TraceStats};
 
 /// What a sweep does with each trace.
 #[derive(Debug)]
@@ -30,30 +27,37 @@ pub(super) struct Plan {
     pub(super) variants: Vec<Variant>,
     /// The index of a variant that long traces do without.
     pub(super) slow_baseline: Option<usize>,
-    pub(super) rounds: Range<u32>,
     pub(super) seed: u64,
     pub(super) deadline: Option<Instant>,
 }
 
-/// A trace to load.
+/// A trace to load, with the replays that it lacks.
 #[derive(Debug)]
 pub(super) struct Unloaded {
-    source: Source,
-    /// What an interrupted sweep has found, and the replays that it has finished.
-    earlier: Option<(Loaded, BTreeSet<Replay>)>,
+    pub(super) source: Source,
+    pub(super) missing: Vec<Missing>,
 }
 
-impl Unloaded {
-    pub(super) fn new(source: &Source, earlier: Option<&TraceResults>) -> Self {
-        let progress = |results: &TraceResults| {
-            let finished = results.replays.keys().copied();
-            (results.loaded.clone(), finished.collect())
-        };
-        Self {
-            source: source.clone(),
-            earlier: earlier.map(progress),
-        }
-    }
+/// The rounds that a row lacks. The row is given by the indexes of its scenario and its policy.
+#[derive(Debug)]
+pub(super) struct Missing {
+    pub(super) scenario: usize,
+    pub(super) variant: usize,
+    pub(super) rounds: Vec<u32>,
+}
+
+/// What a thread reports.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// A trace, and why some scenarios do not suit it.
+    Loaded(Box<TraceStats>, Vec<String>),
+    /// A row for each round that a replay stands for.
+    Replayed(Vec<Row>),
+    Failed(Box<Row>),
+    Skipped {
+        trace: String,
+        reason: String,
+    },
 }
 
 /// A trace with a cache, in one scenario.
@@ -71,9 +75,8 @@ pub(super) struct Setup {
 #[derive(Debug)]
 struct Task {
     setup: Arc<Setup>,
-    replay: Replay,
-    /// The later rounds that reuse its outcome.
-    repeats: Vec<u32>,
+    /// The first of its rounds is replayed, and the others reuse that outcome.
+    part: Missing,
 }
 
 /// The work that the threads share.
@@ -98,48 +101,53 @@ impl Queue {
         }
     }
 
-    /// The loop of a thread. It ends when no work or no time is left, or nobody takes its `entries`.
-    pub(super) fn work(&self, plan: &Plan, entries: &Sender<Entry>) -> Option<()> {
+    /// The loop of a thread. It ends when no work or no time is left, or nobody takes its `events`.
+    pub(super) fn work(&self, plan: &Plan, events: &Sender<Event>) -> Option<()> {
         while plan.deadline.is_none_or(|end| Instant::now() < end) {
             let waiting = locked(&self.tasks).try_recv();
             if let Ok(task) = waiting {
-                plan.run(&task, entries)?;
+                plan.run(&task, events)?;
                 continue;
             }
 
             let unloaded = locked(&self.unloaded).next();
             if let Some((trace, tasks)) = unloaded {
-                plan.load(trace, &tasks, entries)?;
+                plan.load(&trace, &tasks, events)?;
                 continue;
             }
 
             // Other threads are loading the last traces.
             let task = locked(&self.tasks).recv().ok()?;
-            plan.run(&task, entries)?;
+            plan.run(&task, events)?;
         }
         None
     }
 }
 
 impl Plan {
+    /// Whether a trace does without the variant with this index.
+    pub(super) fn leaves_out(&self, variant: usize, trace: &TraceStats) -> bool {
+        is_long(trace) && self.slow_baseline == Some(variant)
+    }
+
     /// Loads a trace, and queues the replays that it still needs. `None` if the sweep has stopped.
-    fn load(&self, trace: Unloaded, tasks: &Sender<Task>, entries: &Sender<Entry>) -> Option<()> {
-        match self.tasks_of(&trace) {
+    fn load(&self, trace: &Unloaded, tasks: &Sender<Task>, events: &Sender<Event>) -> Option<()> {
+        match self.tasks_of(trace) {
             Ok((loaded, new_tasks)) => {
-                entries.send(Entry::Loaded(loaded)).ok()?;
+                events.send(loaded).ok()?;
                 new_tasks
                     .into_iter()
                     .try_for_each(|task| tasks.send(task).ok())
             }
             Err(error) => {
-                let trace = trace.source.name;
+                let trace = trace.source.name.clone();
                 let reason = format!("{error:#}");
-                entries.send(Entry::Skipped { trace, reason }).ok()
+                events.send(Event::Skipped { trace, reason }).ok()
             }
         }
     }
 
-    fn tasks_of(&self, unloaded: &Unloaded) -> Result<(Loaded, Vec<Task>)> {
+    fn tasks_of(&self, unloaded: &Unloaded) -> Result<(Event, Vec<Task>)> {
         let trace = Arc::new(self.selection.load_one(&unloaded.source)?);
         if let Some(reading) = trace.stats.reading() {
             print_text(&reading);
@@ -149,50 +157,39 @@ impl Plan {
         let setups = self.setups(&trace, &mut remarks)?;
         ensure!(!setups.is_empty(), remarks.join("; "));
 
-        let mut variants = Vec::from_iter(0..self.variants.len());
-        variants.retain(|&variant| !(is_long(&trace) && self.slow_baseline == Some(variant)));
-        let loaded = Loaded {
-            stamp: unloaded.source.stamp,
-            stats: trace.stats.clone(),
-            replays: self.rounds.len() * setups.len() * variants.len(),
-            remarks,
-        };
-        let earlier = unloaded.earlier.as_ref();
-        let earlier = earlier.filter(|(earlier, _)| earlier.is_same_trace(&loaded));
-
         let mut tasks = Vec::new();
-        for &(scenario, ref setup) in &setups {
-            for &variant in &variants {
-                let in_round = |round| Replay {
-                    round,
-                    scenario,
-                    variant,
-                };
-                let is_missing = |&round: &u32| {
-                    earlier.is_none_or(|(_, finished)| !finished.contains(&in_round(round)))
-                };
-                let task = |round, repeats: &[u32]| Task {
-                    setup: Arc::clone(setup),
-                    replay: in_round(round),
-                    repeats: repeats.to_vec(),
-                };
-
-                let missing = Vec::from_iter(self.rounds.clone().filter(is_missing));
-                if missing.len() > 1 && !is_worth_repeating(setup, &self.variants[variant])? {
-                    tasks.push(task(missing[0], &missing[1..]));
-                } else {
-                    tasks.extend(missing.into_iter().map(|round| task(round, &[])));
-                }
+        for missing in &unloaded.missing {
+            let suitable = setups
+                .iter()
+                .find(|(scenario, _)| *scenario == missing.scenario);
+            let Some((_, setup)) =
+                suitable.filter(|_| !self.leaves_out(missing.variant, &trace.stats))
+            else {
+                continue;
+            };
+            let task = |rounds: &[u32]| Task {
+                setup: Arc::clone(setup),
+                part: Missing {
+                    rounds: rounds.to_vec(),
+                    ..*missing
+                },
+            };
+            if missing.rounds.len() > 1
+                && !is_worth_repeating(setup, &self.variants[missing.variant])?
+            {
+                tasks.push(task(&missing.rounds));
+            } else {
+                tasks.extend(missing.rounds.chunks(1).map(task));
             }
         }
 
         // As in all benchmarks, each round runs the systems in another order.
-        tasks.sort_by_cached_key(|Task { replay, .. }| {
-            let order = order(self.variants.len(), replay.round, self.seed);
-            let place = order.iter().position(|&variant| variant == replay.variant);
-            (replay.round, replay.scenario, place)
+        tasks.sort_by_cached_key(|Task { part, .. }| {
+            let order = order(self.variants.len(), part.rounds[0], self.seed);
+            let place = order.iter().position(|&variant| variant == part.variant);
+            (part.rounds[0], part.scenario, place)
         });
-        Ok((loaded, tasks))
+        Ok((Event::Loaded(trace.stats.clone().into(), remarks), tasks))
     }
 
     /// The scenarios that suit a trace, with their indexes. Adds a remark for the others.
@@ -237,40 +234,34 @@ impl Plan {
     }
 
     /// Runs a replay, and sends its result for each of its rounds. `None` if the sweep has stopped.
-    fn run(&self, task: &Task, entries: &Sender<Entry>) -> Option<()> {
-        let Task {
-            setup,
-            replay,
-            repeats,
-        } = task;
-        let variant = &self.variants[replay.variant];
-        let name = setup.trace.name();
-        let seed = self.seed.wrapping_add(u64::from(replay.round));
-        let outcome = replay_of(setup, variant, seed).with_context(|| {
-            let size = setup.scenario.get(CACHE);
-            format!("{} trace={name} cache={size}", variant.name())
-        });
+    fn run(&self, task: &Task, events: &Sender<Event>) -> Option<()> {
+        let Task { setup, part } = task;
+        let (variant, first) = (&self.variants[part.variant], part.rounds[0]);
+        let outcome =
+            replay_of(setup, variant, self.seed.wrapping_add(first.into())).with_context(|| {
+                let size = setup.scenario.get(CACHE);
+                format!(
+                    "{} trace={} cache={size}",
+                    variant.name(),
+                    setup.trace.name()
+                )
+            });
 
-        for &round in [replay.round].iter().chain(repeats) {
-            let is_timed = round == replay.round;
-            let trace = name.to_owned();
-            let replay = Replay { round, ..*replay };
-            let entry = match &outcome {
-                Ok((policy, outcome)) => {
-                    let row = row_of(setup, variant, *policy, outcome, is_timed);
-                    Entry::Replayed { trace, replay, row }
-                }
-                Err(error) => {
-                    let error = format!("{error:#}");
-                    Entry::Failed {
-                        trace,
-                        replay,
-                        error,
-                    }
-                }
-            };
-            entries.send(entry).ok()?;
-        }
-        Some(())
+        let event = match outcome {
+            Ok((policy, outcome)) => {
+                let row_in = |&round: &u32| {
+                    let mut row = row_of(setup, variant, policy, &outcome, round == first);
+                    row.set_round(round);
+                    row
+                };
+                Event::Replayed(part.rounds.iter().map(row_in).collect())
+            }
+            Err(error) => {
+                let mut failure = Row::new(&setup.scenario, &system_of(variant));
+                failure.invalidate(format!("{error:#}"));
+                Event::Failed(failure.into())
+            }
+        };
+        events.send(event).ok()
     }
 }

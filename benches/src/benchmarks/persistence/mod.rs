@@ -109,8 +109,13 @@ fn round(round: &mut Round) -> Result<()> {
             .retain(|system| suits_recording(system, &round.params));
     }
     turn_off_save_rules(round);
-    round.measure_each(period::measure)?;
+    round.each_scenario(|round, _| {
+        round.measure_each(period::measure)?;
+        measure_losses(round)
+    })
+}
 
+fn measure_losses(round: &mut Round) -> Result<()> {
     // The load is light, so all servers run at the same time, and each fails after the same uptime.
     let mut begin = |trial: Trial<'_>, _| match trial.system.kind {
         Kind::Dovetail(_) if trial.system.remote.is_none() => PowerFailure::begin(trial).map(Some),
@@ -127,8 +132,8 @@ fn round(round: &mut Round) -> Result<()> {
 
 /// `aof` and `hybrid` differ only in their rewrites and restarts, and a recording is too short for either.
 pub(super) fn suits_recording(system: &System, params: &Parameters) -> bool {
-    let is_aof = |setting: &String| setting.starts_with("persistence=aof-");
-    values_of(params, NAME) != ["all"] || !system.settings.iter().any(is_aof)
+    let is_aof = backend_of(&system.settings).starts_with("aof-");
+    values_of(params, NAME) != ["all"] || !is_aof
 }
 
 /// Whether a scenario has the default workload.
@@ -143,9 +148,14 @@ fn turn_off_save_rules(round: &mut Round) {
     }
 }
 
+/// The value of `persistence` among the settings of a system.
+fn backend_of(settings: &Scenario) -> &str {
+    settings.given(NAME).unwrap_or_default()
+}
+
 /// Whether a system with these settings keeps any data on disk.
-fn is_persistent(settings: &[String]) -> bool {
-    settings.iter().all(|setting| setting != "persistence=none")
+fn is_persistent(settings: &Scenario) -> bool {
+    backend_of(settings) != "none"
 }
 
 /// Runs the save with which a period begins, unless the system has no persistence.

@@ -7,12 +7,14 @@ use crate::benchmarks::persistence::period::{
 use crate::benchmarks::persistence::power_failure::{
     Loss, TRUSTED_SYNCS, UNSEEN_WRITES, UNSYNCED_SAVE,
 };
-use crate::benchmarks::persistence::{NAME, PERIOD, WORKLOAD, WRITE_RATE, has_only_sets};
+use crate::benchmarks::persistence::{
+    NAME, PERIOD, WORKLOAD, WRITE_RATE, backend_of, has_only_sets,
+};
 use crate::experiment::parameters::SAMPLE;
 use crate::experiment::replay;
 use crate::parameters::owned;
 use crate::record::{Metric, Row, Section};
-use crate::report::screen::baseline::{Baseline, saves_enough};
+use crate::report::screen::baseline::{Baseline, in_fixed_order, saves_enough};
 use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
 use crate::report::screen::{
     Advice, Screen, directives_of, listed, name_cell, rounded, with_short_names, with_unit,
@@ -55,6 +57,14 @@ const RESETS: [(&str, &str); 3] = [
 const NO_SYNC_ON_REWRITE: &str = "no-appendfsync-on-rewrite";
 
 const RDB: &str = "rdb";
+/// What a server does without a configuration, and with an AOF in its default format.
+const DEFAULTS: [&str; 5] = [
+    RDB,
+    "hybrid",
+    "hybrid-no",
+    "hybrid-everysec",
+    "hybrid-always",
+];
 const DEFAULT_SAVE_RULES: &str = "3600 1 300 100 60 10000";
 /// The row without persistence.
 const NONE: &str = "none";
@@ -103,16 +113,17 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         return None;
     }
 
-    let baseline = Baseline::new(section, recorded_backend(section), RDB);
-    let mut advice = match obstacle(&rows) {
+    let baseline = Baseline::new(section, &rows, NAME, recorded_backend(section), &DEFAULTS);
+    let advice = match obstacle(&rows) {
         Some(obstacle) => Advice::without_verdict(obstacle),
         None => Adviser {
             section,
-            rows: &rows,
+            rows: &in_fixed_order(section, &rows, NAME),
             baseline: &baseline,
         }
         .advice(),
     };
+    let mut advice = baseline.checked(advice, &rows);
     if first.has_note(NO_DATASET) {
         advice.conclusion.push(NO_SNAPSHOTS.to_owned());
     }
@@ -216,7 +227,7 @@ fn benefit(row: &Row, safer: &Row) -> Option<&'static Cost> {
 struct Adviser<'a> {
     section: &'a Section,
     rows: &'a [Row],
-    baseline: &'a Baseline,
+    baseline: &'a Baseline<'a>,
 }
 
 impl<'a> Adviser<'a> {
@@ -243,13 +254,13 @@ impl<'a> Adviser<'a> {
         advice.conclusion.extend(self.loss_of_save_rules());
 
         // A cache may do without persistence on purpose.
-        let is_kept = |row: &&Row| self.baseline.is(row) && row.system == NONE;
+        let is_kept = |row: &&Row| self.baseline.is(row) && backend_of(&row.settings) == NONE;
         if let Some(row) = self.rows.iter().find(is_kept) {
             let text = format!(
                 "If a restart may lose all data, {}.",
                 self.baseline.choose(row)
             );
-            advice.recommend(NONE, text, owned(&["appendonly no", "save \"\""]));
+            advice.recommend(&row.system, text, owned(&["appendonly no", "save \"\""]));
         }
         advice
     }
@@ -257,7 +268,7 @@ impl<'a> Adviser<'a> {
     /// A warning if the baseline takes snapshots, and can lose more than its row says.
     fn loss_of_save_rules(&self) -> Option<String> {
         let mut rows = self.rows.iter();
-        let row = rows.find(|row| self.baseline.is(row) && row.system == RDB)?;
+        let row = rows.find(|row| self.baseline.is(row) && backend_of(&row.settings) == RDB)?;
         let (whose, rules) = match self.section.recorded_directives.get("save") {
             Some(rules) => ("Your", rules.as_str()),
             None => ("The default", DEFAULT_SAVE_RULES),
@@ -339,7 +350,7 @@ impl<'a> Adviser<'a> {
     /// The baseline or else `hybrid`, which is the default format, unless another supported backend is notably cheaper.
     fn cheapest(&self, mut rows: Vec<&'a Row>) -> Option<&'a Row> {
         rows.sort_by_key(|row| {
-            let is_hybrid = row.system.starts_with("hybrid");
+            let is_hybrid = backend_of(&row.settings).starts_with("hybrid");
             (
                 !self.baseline.is(row),
                 self.is_experimental(row),
@@ -347,8 +358,7 @@ impl<'a> Adviser<'a> {
             )
         });
         rows.into_iter().reduce(|best, row| {
-            let may_win = self.baseline.allows_change && !self.is_experimental(row);
-            if may_win && best_lead(row, best).is_some() {
+            if !self.is_experimental(row) && best_lead(row, best).is_some() {
                 row
             } else {
                 best
@@ -365,16 +375,15 @@ impl<'a> Adviser<'a> {
 }
 
 /// Says which savings count.
-fn rule(rows: &[Row], baseline: &Baseline) -> String {
+fn rule(rows: &[Row], baseline: &Baseline<'_>) -> String {
     let least = measured_costs(rows)
         .into_iter()
         .map(|cost| format!("{} {}", cost.negligible, cost.unit));
     let least = Vec::from_iter(least);
     let least = listed(&Vec::from_iter(least.iter().map(String::as_str)), "or");
-    baseline.rule(
-        rows,
-        &format!("of a cost, and at least {least}. A larger loss must save a third"),
-    )
+    baseline.rule(&format!(
+        "of a cost, and at least {least}. A larger loss must save a third"
+    ))
 }
 
 fn measured_costs(rows: &[Row]) -> Vec<&'static Cost> {
@@ -437,7 +446,7 @@ fn caption(section: &Section, row: &Row) -> String {
     text
 }
 
-fn table(rows: &[Row], baseline: &Baseline) -> Table {
+fn table(rows: &[Row], baseline: &Baseline<'_>) -> Table {
     let costs = measured_costs(rows);
     let mut header = vec!["", "can lose"];
     header.extend(costs.iter().map(|cost| cost.heading));
@@ -453,7 +462,10 @@ fn table(rows: &[Row], baseline: &Baseline) -> Table {
 
 fn explanation(rows: &[Row]) -> Vec<String> {
     let first = &rows[0];
-    let has = |prefix| rows.iter().any(|row| row.system.starts_with(prefix));
+    let has = |prefix| {
+        rows.iter()
+            .any(|row| backend_of(&row.settings).starts_with(prefix))
+    };
     let mut backends = Vec::new();
     if has("rdb") {
         backends.push(format!(
@@ -527,12 +539,15 @@ mod tests {
     use super::*;
     use crate::benchmarks::persistence::power_failure::{KEPT, LOST, LOST_MS};
     use crate::record::row::{SATURATED_ROUNDS, row};
-    use crate::report::screen::testing::{disturbed, drifting, recorded, text_in, text_of};
+    use crate::report::screen::testing::{
+        advice_in_any_order, disturbed, drifting, recorded, text_in, text_of,
+    };
 
     /// A backend on a drifting machine, whose latency has this relative `noise`.
     fn backend(name: &str, loss: Loss, p50: f64, noise: f64, written: f64) -> Row {
         let latencies = drifting(8, p50, noise);
         let mut row = row("period=60 sample=1", name, P50, &latencies);
+        row.settings = crate::parameters::scenario(&format!("{NAME}={name}"));
         for _ in latencies {
             row.put(WRITTEN, written);
         }
@@ -578,17 +593,17 @@ mod tests {
     fn a_backend_that_mostly_misses_the_rate_has_no_costs_and_is_not_recommended() {
         let text = |saturated_rounds| {
             let mut rows = [
-                backend("always", Loss::Nothing, 500.0, 0.0, 50.0),
-                backend("everysec", Loss::SinceSync(0.9), 50.0, 0.0, 50.0),
-                backend("no", Loss::SinceSync(30.0), 50.0, 0.0, 50.0),
+                backend("hybrid-always", Loss::Nothing, 500.0, 0.0, 50.0),
+                backend("hybrid-everysec", Loss::SinceSync(0.9), 50.0, 0.0, 50.0),
+                backend("hybrid-no", Loss::SinceSync(30.0), 50.0, 0.0, 50.0),
             ];
             rows[0].put(SATURATED_ROUNDS, saturated_rounds);
             text_of(screen, &rows)
         };
-        assert!(text(3.0).contains("use always"));
+        assert!(text(3.0).contains("use hybrid-always"));
         let text = text(4.0);
         assert!(
-            !text.contains("use always") && text.contains("always (saturated) nothing - -"),
+            !text.contains("use hybrid-always") && text.contains("always (saturated) nothing - -"),
             "{text}"
         );
     }
@@ -607,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn the_present_setup_stays_among_equals_and_a_disturbed_run_changes_nothing() {
+    fn the_present_setup_stays_among_equals_and_a_disturbed_run_has_no_verdict() {
         let rows = |p50| {
             [("aof-everysec", p50), ("hybrid-everysec", 100.0)]
                 .map(|(name, p50)| backend(name, Loss::SinceSync(0.9), p50, 0.0, 50.0))
@@ -626,7 +641,10 @@ mod tests {
         }
 
         assert!(text_of(screen, &rows(50.0)).contains("use aof-everysec"));
-        assert!(text_in(disturbed(), screen, &rows(50.0)).contains("use hybrid-everysec"));
+        assert!(
+            text_in(disturbed(), screen, &rows(50.0))
+                .starts_with("No verdict, because other programs")
+        );
     }
 
     #[test]
@@ -657,9 +675,8 @@ mod tests {
 
     #[test]
     fn a_server_without_persistence_may_stay_so() {
-        let mut rows = [("none", 50.0), ("hybrid", 100.0)]
+        let rows = [("none", 50.0), ("hybrid", 100.0)]
             .map(|(name, p50)| backend(name, Loss::Nothing, p50, 0.0, 50.0));
-        rows[0].settings.push("persistence=none".to_owned());
         let text = text_in(
             recorded(&[("appendonly", "no"), ("save", "")]),
             screen,
@@ -699,6 +716,9 @@ mod tests {
                 .rows
                 .push(backend(&name, Loss::Nothing, p50, 0.0, 50.0));
         }
+        section
+            .rows
+            .push(backend("hybrid", Loss::Nothing, 100.0, 0.0, 50.0));
         let directives = screen(&section).unwrap().advice.directives;
         assert_eq!(directives[1], "backend-parameters mine.window=200");
     }
@@ -731,6 +751,16 @@ mod tests {
         assert_eq!(
             obstacle(&rows).unwrap(),
             "No verdict: the replay is not faithful."
+        );
+    }
+
+    #[test]
+    fn no_order_of_equal_backends_changes_the_advice() {
+        let names = ["aof hz=10", "hybrid hz=1", "hybrid hz=10", "other hz=10"];
+        let rows = names.map(|name| backend(name, Loss::Nothing, 100.0, 0.0, 50.0));
+        assert!(advice_in_any_order(screen, &rows).contains("use hybrid hz=10."));
+        assert!(
+            advice_in_any_order(screen, &rows[..2]).contains("the default has no valid result")
         );
     }
 }

@@ -92,23 +92,20 @@ fn round(round: &mut Round) -> Result<()> {
         drop(earlier);
         Running::start(trial)
     };
-    round.measure_in_turns(turns, &mut prepare, &mut |_, running, row| match running {
-        Some(running) => measure(running, turns, row),
-        None => Ok(()),
-    })?;
-    round.results.rows.iter_mut().for_each(put_latencies);
-
-    // The turns are too short to show a course over time, so the first round has a longer run for that.
-    if round.number == 0 {
-        let first = round.scenarios().remove(0);
-        round.measure_each(|trial, row| {
-            if *trial.scenario == first {
-                show_course(trial, row)?;
-            }
-            Ok(())
+    let first = round.scenarios().remove(0);
+    round.each_scenario(|round, scenario| {
+        round.measure_in_turns(turns, &mut prepare, &mut |_, running, row| match running {
+            Some(running) => measure(running, turns, row),
+            None => Ok(()),
         })?;
-    }
-    Ok(())
+        round.results.rows.iter_mut().for_each(put_latencies);
+
+        // The turns are too short to show a course over time, so the first round has a longer run for that.
+        if round.number == 0 && *scenario == first {
+            round.measure_each(show_course)?;
+        }
+        Ok(())
+    })
 }
 
 /// Whether the user has given a workload, and has chosen no loads to run it in.

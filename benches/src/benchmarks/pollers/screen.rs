@@ -15,10 +15,11 @@ use crate::record::{Metric, Row, Section, distinct};
 use crate::report::Table;
 use crate::report::bars::Group;
 use crate::report::blocks::common_parameters;
-use crate::report::screen::baseline::{Baseline, saves_enough};
+use crate::report::screen::baseline::{Baseline, in_fixed_order, saves_enough};
 use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, cost_ratio};
 use crate::report::screen::{
-    Advice, Screen, directives_of, figure, listed, name_cell, rounded, with_short_names, with_unit,
+    Advice, Screen, directives_of, figure, listed, name_cell, other_settings, rounded,
+    with_short_names, with_unit,
 };
 use crate::server::Kind;
 
@@ -30,6 +31,8 @@ const CHARTED_LOADS: usize = 2;
 
 /// The poller that `auto` takes wherever the system allows it. Its own name would keep a server from starting elsewhere.
 const PREFERRED: &str = "io_uring";
+
+const POLLER: &str = "poller";
 
 const THREAD_PER_CONNECTION: &str = "thread per connection";
 const ABOUT_POLLERS: &str =
@@ -48,7 +51,7 @@ struct Results {
 }
 
 pub(super) fn screen(section: &Section) -> Option<Screen> {
-    let mut rows = with_short_names(section, "poller");
+    let mut rows = with_short_names(section, POLLER);
     for row in &mut rows {
         if row.kind == Kind::Null(THREADS.to_owned()) {
             THREAD_PER_CONNECTION.clone_into(&mut row.system);
@@ -60,8 +63,9 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     let pollers = distinct(pollers.map(|row| row.system.as_str()));
 
     let flaw = rows.iter().find_map(Row::flaw);
-    let baseline = baseline(section, &pollers);
-    let mut advice = advice(section, &loads, &baseline);
+    let baseline = baseline(section, &rows);
+    let ordered = by_load(section, &in_fixed_order(section, &rows, POLLER));
+    let mut advice = baseline.checked(advice(section, &ordered, &baseline), &rows);
     if let Some(flaw) = flaw
         && (advice.choices.is_empty() || replay::caption(section).is_some())
     {
@@ -81,10 +85,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     if all_systems.contains(&THREAD_PER_CONNECTION) {
         explanation.push(ABOUT_THREADS.to_owned());
     }
-    explanation.push(baseline.rule(
-        &rows,
-        "under some load, and is not that much worse under another",
-    ));
+    explanation.push(baseline.rule("under some load, and is not that much worse under another"));
 
     let reference = &advice.reference(&rows)?.system;
     Some(Screen {
@@ -137,22 +138,31 @@ fn by_load(section: &Section, rows: &[Row]) -> Vec<Results> {
 }
 
 /// The poller of the recorded server if that names one, or else the one that `auto` takes.
-fn baseline(section: &Section, pollers: &[&str]) -> Baseline {
-    let default = if pollers.contains(&PREFERRED) {
-        PREFERRED
-    } else {
-        plugins::default_poller()
-    };
-    let recorded = section.recorded_directives.get("poller");
+fn baseline<'a>(section: &'a Section, rows: &[Row]) -> Baseline<'a> {
+    let recorded = section
+        .recorded_directives
+        .get(POLLER)
+        .filter(|name| *name != AUTO);
     Baseline::new(
         section,
-        recorded.filter(|name| *name != AUTO).cloned(),
-        default,
+        rows,
+        POLLER,
+        recorded.cloned(),
+        &[default_poller(section)],
     )
 }
 
+/// The poller that `auto` has taken on the machine of the run.
+fn default_poller(section: &Section) -> &str {
+    match section.default_poller.as_str() {
+        "" if section.rows.iter().any(|row| has_poller(row, PREFERRED)) => PREFERRED,
+        "" => plugins::default_poller(),
+        name => name,
+    }
+}
+
 /// Keeps the baseline, unless another poller is notably better under some load and notably worse under none.
-fn advice(section: &Section, loads: &[Results], baseline: &Baseline) -> Advice {
+fn advice(section: &Section, loads: &[Results], baseline: &Baseline<'_>) -> Advice {
     // A poller that has failed under some load cannot be recommended.
     let is_complete = |row: &&Row| {
         let has_ratio = |results: &Results| results.ratio(&row.system, &row.system).is_some();
@@ -160,21 +170,22 @@ fn advice(section: &Section, loads: &[Results], baseline: &Baseline) -> Advice {
     };
     let rows = loads.iter().take(1).flat_map(|results| &results.rows);
     let mut rows = Vec::from_iter(rows.filter(is_complete));
-    rows.sort_by_key(|row| (scans(row), !baseline.is(row)));
-    let [first, _, ..] = rows[..] else {
+    if rows.len() < 2 {
         return Advice::without_verdict(TOO_FEW_ROUNDS);
+    }
+    rows.sort_by_key(|row| (scans(row), !baseline.is(row)));
+    let Some(first) = rows.iter().copied().find(|row| baseline.is_reference(row)) else {
+        return baseline.unmeasured();
     };
 
     // A poller that scans may win a small test, and then slows down as the application grows.
-    let rivals = rows
-        .iter()
-        .filter(|row| baseline.allows_change && !scans(row));
-    let best = rivals.fold(first, |best, row| {
-        let wins = lead(loads, row, best).is_some() && lead(loads, best, row).is_none();
-        if wins { row } else { best }
-    });
+    let beats = |row: &Row, other: &Row| {
+        lead(loads, row, other).is_some() && lead(loads, other, row).is_none()
+    };
+    let rivals = rows.iter().filter(|row| !scans(row) && beats(row, first));
+    let best = rivals.fold(first, |best, row| if beats(row, best) { row } else { best });
 
-    let mut text = if is_taken_by_auto(best) {
+    let mut text = if has_poller(best, default_poller(section)) {
         let fallback = if has_poller(best, PREFERRED) {
             format!(" here, and {STANDARD} where {PREFERRED} is denied, as in most containers")
         } else {
@@ -190,8 +201,12 @@ fn advice(section: &Section, loads: &[Results], baseline: &Baseline) -> Advice {
         } else {
             "Use `poller auto`"
         };
-        let with_settings = best.system.replacen(' ', " with ", 1);
-        format!("{choice}. It takes {with_settings}{fallback}.")
+        let others = other_settings(section, best, POLLER);
+        let with = if others.is_empty() { "" } else { " with " };
+        format!(
+            "{choice}. It takes {}{with}{others}{fallback}.",
+            default_poller(section)
+        )
     } else {
         format!("{}.", crate::report::capital(&baseline.choose(best)))
     };
@@ -248,13 +263,9 @@ fn has_poller(row: &Row, name: &str) -> bool {
     matches!(&row.kind, Kind::Dovetail(poller) if poller == name)
 }
 
-fn is_taken_by_auto(row: &Row) -> bool {
-    has_poller(row, PREFERRED) || has_poller(row, plugins::default_poller())
-}
-
 fn directives(section: &Section, row: &Row) -> Vec<String> {
     let mut lines = directives_of(section, row, &["poller"]);
-    if is_taken_by_auto(row) {
+    if has_poller(row, default_poller(section)) {
         lines.retain(|line| !line.starts_with("poller "));
         lines.insert(0, format!("poller {AUTO}"));
     }
@@ -262,7 +273,7 @@ fn directives(section: &Section, row: &Row) -> Vec<String> {
 }
 
 /// A line for each load, and a column for each system. The loads of each deciding metric have a heading.
-fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline) -> Table {
+fn summary(loads: &[Results], systems: &[&str], baseline: &Baseline<'_>) -> Table {
     let mut table = Table { rows: Vec::new() };
     for metric in distinct(loads.iter().map(Results::judged_by)) {
         if !table.rows.is_empty() {
@@ -373,7 +384,7 @@ impl Results {
     }
 
     /// A line for each system.
-    fn table(&self, baseline: &Baseline) -> Table {
+    fn table(&self, baseline: &Baseline<'_>) -> Table {
         let share_of_core = |row: &Row| Some(row.get(CPU)? * row.get(RECORDED_REQUESTS)? / 1e4);
         let second = if self.load.is_some() {
             "slowest 1 %"
@@ -479,7 +490,9 @@ fn scans(row: &Row) -> bool {
 mod tests {
     use super::*;
     use crate::record::row::row;
-    use crate::report::screen::testing::{disturbed, drifting, recorded, text_in};
+    use crate::report::screen::testing::{
+        advice_in_any_order, disturbed, drifting, recorded, text_in,
+    };
 
     /// A load, a poller, its relative CPU time, the noise of that, and its system calls.
     type Measured = (&'static str, &'static str, f64, f64, f64);
@@ -487,16 +500,27 @@ mod tests {
     const RING: Measured = ("busy", "io_uring", 1.0, 0.0, 1.0);
     const KEEP: &str = "Keep the default, `poller auto`. It takes io_uring here, and epoll where io_uring is denied";
 
-    /// The screen on one line, for a machine whose speed drifts.
+    /// The screen on one line.
     fn text(section: Section, rounds: u32, measured: &[Measured]) -> String {
+        text_in(section, screen, &rows(rounds, measured))
+    }
+
+    /// The rows from a machine whose speed drifts.
+    fn rows(rounds: u32, measured: &[Measured]) -> Vec<Row> {
         let rows = measured.iter().map(|&(load, poller, cost, noise, calls)| {
             let values = drifting(rounds, cost, noise);
-            let mut row = row(&format!("load={load}"), poller, CPU, &values);
+            let mut row = row(
+                &format!("load={load}"),
+                &format!("poller={poller}"),
+                CPU,
+                &values,
+            );
+            row.kind = Kind::Dovetail(row.settings.given(POLLER).unwrap().to_owned());
             row.put(SYSCALLS, calls);
             row.put(PER_WAKEUP, 1.0);
             row
         });
-        text_in(section, screen, &Vec::from_iter(rows))
+        rows.collect()
     }
 
     #[test]
@@ -521,9 +545,12 @@ mod tests {
     }
 
     #[test]
-    fn a_disturbed_run_keeps_the_default_and_a_small_gain_the_present_poller() {
+    fn a_disturbed_run_has_no_verdict_and_a_small_gain_keeps_the_present_poller() {
         let busy = text(disturbed(), 10, &[RING, ("busy", "mine", 0.5, 0.0, 1.0)]);
-        assert!(busy.starts_with(KEEP), "{busy}");
+        assert!(
+            busy.starts_with("No verdict, because other programs"),
+            "{busy}"
+        );
 
         let with_mine = |cost| {
             text(
@@ -547,6 +574,62 @@ mod tests {
             text(Section::default(), 5, &[RING]),
         ] {
             assert!(text.starts_with(TOO_FEW_ROUNDS), "{text}");
+        }
+    }
+
+    #[test]
+    fn there_is_no_verdict_without_the_default() {
+        for names in [["epoll", "poll"], ["io_uring hz=20", "io_uring hz=50"]] {
+            let section = Section {
+                default_poller: PREFERRED.to_owned(),
+                ..Section::default()
+            };
+            let text = text(
+                section,
+                10,
+                &names.map(|name| ("busy", name, 1.0, 0.0, 1.0)),
+            );
+            assert!(
+                text.starts_with("No verdict, because the default"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_order_of_the_values_changes_the_advice() {
+        use rand::SeedableRng as _;
+        use rand::seq::IndexedRandom as _;
+
+        let names = [
+            "io_uring hz=10",
+            "io_uring hz=1",
+            "epoll hz=10",
+            "epoll hz=1",
+            "poll hz=10",
+        ];
+        for seed in 0..12 {
+            let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
+            let costs: &[f64] = if seed == 0 {
+                &[1.0]
+            } else {
+                &[0.8, 0.92, 1.0, 1.0]
+            };
+            let pairs = ["busy", "idle"]
+                .into_iter()
+                .flat_map(|load| names.map(|name| (load, name)));
+            let measured = Vec::from_iter(
+                pairs.map(|(load, name)| (load, name, *costs.choose(&mut rng).unwrap(), 0.0, 1.0)),
+            );
+
+            let advice = advice_in_any_order(screen, &rows(8, &measured));
+            let keeps_default =
+                advice.contains("Keep the default") && advice.contains("# io_uring hz=10");
+            assert_ne!(
+                keeps_default,
+                advice.contains("better than io_uring hz=10"),
+                "{advice}"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::benchmarks::common::{CORES, SECONDS};
 use crate::load::Client;
-use crate::parameters::{Choice as _, choice};
+use crate::parameters::choice;
 use crate::parameters::{Millis, Parameter, parameters};
 use crate::record::row::Span;
 use crate::record::{Metric, Row, Unit};
@@ -169,7 +169,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let clients = (0..CLIENTS_PER_LOCK * scenario.get(LOCKS)).map(|_| server.client());
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let plan = Plan {
-        uses_script: Release::named(&trial.system.variant) == Some(Release::Script),
+        uses_script: trial.system.settings.get(RELEASE) == Release::Script,
         ttl_ms: scenario.get(TTL),
         work: scenario.get(WORK),
         pause: scenario.get(PAUSE),

@@ -58,7 +58,7 @@ fn measure_in_steps<T: Send>(
     round.deadline = None;
     let mut ended: Vec<_> = rows.into_iter().zip(results).collect();
     round.measure_each(|_, row| {
-        let is_same = |other: &Row| other.scenario == row.scenario && other.system == row.system;
+        let is_same = |other: &Row| other.key() == row.key();
         let Some(index) = ended.iter().position(|(other, _)| is_same(other)) else {
             return Ok(());
         };

@@ -12,13 +12,15 @@ use crate::parameters::Scenario;
 use crate::plugins::{DURABLE, LEASE, LOG, WAIT};
 use crate::record::{Metric, Row, Section, distinct};
 use crate::report::Table;
-use crate::report::screen::baseline::{Baseline, WORTH_A_CHANGE_PERCENT, saves_enough};
+use crate::report::screen::baseline::{
+    Baseline, WORTH_A_CHANGE_PERCENT, in_fixed_order, saves_enough,
+};
 use crate::report::screen::ranking::{Intervals, TOO_FEW_ROUNDS, bars, cost_ratio, is_ahead};
 use crate::report::screen::{
     Advice, Screen, directives_of, figure, listed, name_cell, with_short_names,
 };
 use crate::server::replicas::{LINEARIZABLE, UNDELAYED};
-use crate::server::{BROKER, DELAY, Kind, REPLICAS, ack};
+use crate::server::{ACK, BROKER, DELAY, Kind, REPLICAS, ack};
 
 const WRITE: (&str, Metric) = ("write (ms)", LATENCY);
 const READ: (&str, Metric) = ("read (ms)", READ_LATENCY);
@@ -28,6 +30,9 @@ const OTHER_LOAD_COLUMNS: [(&str, Metric); 3] =
     [WRITE, READ, ("average request (ms)", MEAN_LATENCY)];
 /// Only outside links have these.
 const LINK_COLUMNS: [(&str, Metric); 2] = [("link ack (ms)", LINK_ACK), ("writes/s", THROUGHPUT)];
+
+/// What a server does without a configuration, and the usual way to lose no write.
+const DEFAULTS: [&str; 2] = ["async", "quorum"];
 
 const ONLY_LINKS: &str = "No verdict: links are for experiments, and promise nothing about reads, restarts or failovers.";
 const ABOUT_LINKS: &str = "A link alone does not delay replies. With LINK+MODE, the reply to a write waits until the link \
@@ -71,10 +76,15 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
     }
 
     let rows = with_short_names(section, "ack");
-    let baseline = Baseline::new(section, recorded_mode(section), "async");
-    let advice = advice(section, &rows, &baseline);
+    let baseline = Baseline::new(section, &rows, ACK.name, recorded_mode(section), &DEFAULTS);
+    let advice = advice(
+        section,
+        &in_fixed_order(section, &rows, ACK.name),
+        &baseline,
+    );
+    let advice = baseline.checked(advice, &rows);
     let mut explanation = explanation(&rows);
-    explanation.push(baseline.rule(&rows, "of the latency"));
+    explanation.push(baseline.rule("of the latency"));
     explanation.extend((!advice.choices.is_empty()).then(|| ABOUT_HOSTS.to_owned()));
 
     let mut columns = if has_other_load(scenario) {
@@ -122,7 +132,7 @@ fn recorded_mode(section: &Section) -> Option<String> {
 }
 
 fn has_ack(row: &Row, ack: &str) -> bool {
-    row.settings.contains(&format!("ack={ack}"))
+    row.settings.text(ACK) == ack
 }
 
 fn has_outside_link(row: &Row) -> bool {
@@ -166,7 +176,7 @@ fn best<'a>(
     rows: &'a [Row],
     meets_need: impl Fn(&Row) -> bool,
     usual: &str,
-    baseline: &Baseline,
+    baseline: &Baseline<'_>,
 ) -> Option<&'a Row> {
     let mut rows = Vec::from_iter(
         rows.iter()
@@ -178,7 +188,7 @@ fn best<'a>(
         // `all` is behind in availability, which is not measured here.
         let loses = has_ack(row, "all")
             || (!is_safe(row) && costs.any(|metric| is_ahead(best, row, metric)));
-        if baseline.allows_change && gain(row, best).is_some() && !loses {
+        if gain(row, best).is_some() && !loses {
             row
         } else {
             best
@@ -201,7 +211,7 @@ fn contrast(row: &Row, other: &Row, metric: Metric) -> String {
 }
 
 /// A line for each need, from the strongest guarantee to the weakest.
-fn advice(section: &Section, rows: &[Row], baseline: &Baseline) -> Advice {
+fn advice(section: &Section, rows: &[Row], baseline: &Baseline<'_>) -> Advice {
     let is_durable = |row: &Row| has_ack(row, DURABLE);
     if rows.iter().all(has_outside_link) {
         return Advice::without_verdict(ONLY_LINKS);
@@ -296,7 +306,7 @@ fn advantage(row: &Row, other: &Row) -> String {
 }
 
 fn directives(section: &Section, row: &Row) -> Vec<String> {
-    let mode = row.settings.iter().find_map(|one| one.strip_prefix("ack="));
+    let mode = row.settings.find(ACK);
     let selecting =
         mode.map(|mode| ack::directives(mode, row.scenario.get(REPLICAS).unwrap_or(ack::REPLICAS)));
     [
@@ -342,7 +352,7 @@ fn loss(row: &Row) -> String {
     }
 }
 
-fn table(rows: &[Row], columns: &[(&str, Metric)], baseline: &Baseline) -> Table {
+fn table(rows: &[Row], columns: &[(&str, Metric)], baseline: &Baseline<'_>) -> Table {
     let mut header = vec!["", "the failure lost"];
     header.extend(columns.iter().map(|(heading, _)| *heading));
 
@@ -414,7 +424,7 @@ mod tests {
     fn rows(measured: &[Measured]) -> Vec<Row> {
         let rows = measured.iter().map(|&(ack, values)| {
             let mut row = row("rate=2k replicas=2 delay=1", ack, "", &[]);
-            row.settings.push(format!("ack={ack}"));
+            row.settings.push("ack", ack);
             for (metric, value) in [LATENCY, READ_LATENCY, LAG, LOST].into_iter().zip(values) {
                 (0..8).for_each(|_| row.put(metric, value));
             }
@@ -447,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn the_present_mode_stays_among_equals_and_a_disturbed_run_changes_nothing() {
+    fn the_present_mode_stays_among_equals_and_a_disturbed_run_has_no_verdict() {
         let section = recorded(&[("replication-mode", "quorum"), ("quorum-lease-ms", "500")]);
         let text = text_in(section, screen, &rows(&[QUORUM, (LEASE, QUORUM.1)]));
         assert!(text.contains("keep lease, your present setup"), "{text}");
@@ -468,7 +478,10 @@ mod tests {
             screen,
             &rows(&[QUORUM, (LEASE, [2.0, 0.1, 1.0, 0.0])]),
         );
-        assert!(text.contains("use quorum"), "{text}");
+        assert!(
+            text.starts_with("No verdict, because other programs"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -551,5 +564,26 @@ mod tests {
 
         noisy[0].invalidate("the replay is not faithful");
         assert!(text_of(screen, &noisy).starts_with("No verdict: some results are invalid"));
+    }
+
+    #[test]
+    fn no_order_of_equal_modes_changes_the_advice() {
+        use crate::report::screen::testing::advice_in_any_order;
+
+        let rows = rows(&[
+            ASYNC,
+            (WAIT, ASYNC.1),
+            QUORUM,
+            (LEASE, QUORUM.1),
+            ("all", QUORUM.1),
+        ]);
+        let advice = advice_in_any_order(screen, &rows);
+        assert!(
+            advice.contains("use quorum.") && advice.contains("keep async"),
+            "{advice}"
+        );
+        assert!(
+            advice_in_any_order(screen, &rows[3..]).contains("the default has no valid result")
+        );
     }
 }

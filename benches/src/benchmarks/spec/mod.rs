@@ -9,6 +9,7 @@ mod stream;
 mod suite;
 mod summary;
 
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::time::Instant;
 
@@ -22,7 +23,7 @@ use crate::experiment::metrics::put_replies;
 use crate::parameters::{Parameter, Role, Scenario, parameters, values_of};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, order, progress};
-use crate::server::Deployment;
+use crate::server::{Deployment, System};
 
 pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "spec",
@@ -101,10 +102,12 @@ fn round(round: &mut Round) -> Result<()> {
 
     let settings = round.scenarios().remove(0);
     let families = families(round, &settings)?;
-    let bar = progress(families.iter().map(Vec::len).sum());
+    let families = missing_part(round, &settings, families);
+    let bar = progress(families.iter().map(|(tests, _)| tests.len()).sum());
     let seed = round.seed.wrapping_add(round.number.into());
 
-    for mut family in families {
+    for (mut family, systems) in families {
+        round.systems = systems;
         let mut servers = Servers::new();
         let mut is_sorted = family.len() == 1;
         while let Some(next) = family.last() {
@@ -140,14 +143,53 @@ fn round(round: &mut Round) -> Result<()> {
             {
                 servers.clear();
             }
+            round.commit()?;
             bar.inc(1);
         }
     }
 
     bar.finish_and_clear();
-    let rows = &mut round.results.rows;
-    rows.sort_by(|one, other| one.scenario.0.cmp(&other.scenario.0));
     Ok(())
+}
+
+fn scenario_of(test: &Test, settings: &Scenario) -> Scenario {
+    let mut names = Scenario::default();
+    names.push(TEST.name, &test.name);
+    names.push(GROUP.name, &test.group);
+    names.and(settings)
+}
+
+/// The tests that this job still lacks, in their families. Each family has the systems that lack one of its tests.
+fn missing_part(
+    round: &mut Round,
+    settings: &Scenario,
+    mut families: Vec<Vec<Test>>,
+) -> Vec<(Vec<Test>, Vec<System>)> {
+    round.take_share(&mut families, |tests| {
+        (tests[0].name.clone(), tests.len() as u64)
+    });
+
+    // The rows get the order in which they are asked for.
+    let scenarios = BTreeSet::from_iter(
+        families
+            .iter()
+            .flatten()
+            .map(|test| scenario_of(test, settings)),
+    );
+    let missing = HashMap::<_, _>::from_iter(
+        scenarios
+            .into_iter()
+            .map(|one| (one.clone(), round.missing_systems(&one))),
+    );
+
+    let lacking = |test: &Test| &missing[&scenario_of(test, settings)];
+    let with_systems = |mut tests: Vec<Test>| {
+        tests.retain(|test| !lacking(test).is_empty());
+        let mut systems = round.systems.clone();
+        systems.retain(|system| tests.iter().any(|test| lacking(test).contains(system)));
+        (tests, systems)
+    };
+    families.into_iter().map(with_systems).collect()
 }
 
 /// Records why a scenario has no result. The report splits the remark at its first colon.
@@ -258,13 +300,7 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         },
     );
 
-    let mut scenario = settings.clone();
-    let names = [("test", &test.name), ("group", &test.group)];
-    scenario.0.splice(
-        0..0,
-        names.map(|(param, value)| (param.to_owned(), value.clone())),
-    );
-
+    let scenario = scenario_of(test, settings);
     let rows = round
         .systems
         .iter()

@@ -92,11 +92,7 @@ impl<'a> Line<'a> {
 
 /// Whether `row` is of another server, and has no setting that `own` lacks.
 fn is_comparable_peer(row: &Row, own: &Row) -> bool {
-    row.kind == Kind::Peer
-        && row
-            .settings
-            .iter()
-            .all(|setting| own.settings.contains(setting))
+    row.kind == Kind::Peer && row.settings.is_part_of(&own.settings)
 }
 
 fn cpu_time(row: &Row) -> f64 {
@@ -340,17 +336,12 @@ impl<'a> Scenarios<'a> {
             marked,
             label: plain,
         };
-        let series = |name: &str, colour, points| Series {
-            name: name.to_owned(),
-            colour,
-            points,
-            ranges: Vec::new(),
-        };
 
         // Each scenario is a step of the same width.
         let step = |(rank, speedup): (u32, f64)| [rank, rank + 1].map(|x| (f64::from(x), speedup));
         Some(Chart {
             title: "Speedup in each scenario".to_owned(),
+            name: String::new(),
             width: WIDE,
             height: 280.0,
             x: axis(
@@ -366,8 +357,8 @@ impl<'a> Scenarios<'a> {
                 powers.take_while(|&power| power <= to).collect(),
             ),
             series: vec![
-                series("equal CPU time", GUIDE, vec![(0.0, 1.0), (count, 1.0)]),
-                series(
+                Series::new("equal CPU time", GUIDE, vec![(0.0, 1.0), (count, 1.0)]),
+                Series::new(
                     "best other server's CPU time / Dovetail's",
                     0,
                     (0..).zip(speedups).flat_map(step).collect(),

@@ -14,8 +14,8 @@ use anyhow::{Context as _, Result};
 
 use self::dataset::Filled;
 use self::disk::Disk;
-use super::common::{BYTES, CORES, KEYS, SECONDS, values_beside};
-use crate::measure::{Stats, ratio};
+use super::common::{BYTES, CORES, KEYS, SECONDS};
+use crate::measure::ratio;
 use crate::parameters::{Choice as _, Parameter, Role, choice, parameters};
 use crate::record::{Metric, Row, Unit};
 use crate::round::{Benchmark, Round, Trial};
@@ -47,6 +47,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     servers: "cold=none,log server=dovetail",
     ..Benchmark::DEFAULT
 };
+
+/// The setting that names the cold store of a server.
+const STORE: &str = "cold";
 
 const PHASE: Parameter<Phase> = Parameter::new("phase", "all", "phases to run");
 const MAXMEMORY: Parameter<u64> = Parameter::new(
@@ -104,13 +107,10 @@ fn measure(round: &mut Round) -> Result<()> {
         ("p99.9 vs cold=none", reads::TAIL),
     ] {
         round.derive(Metric::detail(name, Unit::Number), |row, all| {
-            let median = |system: &str| {
-                let values = values_beside(row, all, metric, |one| one.system == system);
-                let values: Vec<f64> = values.collect();
-                (!values.is_empty()).then(|| Stats::of(values).median)
-            };
-            let none = all.iter().find(|one| one.system.ends_with("-none"))?;
-            ratio(median(&row.system)?, median(&none.system)?)
+            let without_store = all
+                .iter()
+                .find(|one| one.settings.given(STORE) == Some("none"));
+            ratio(row.get(metric)?, without_store?.get(metric)?)
         });
     }
     Ok(())

@@ -12,6 +12,7 @@ use super::data::{Data, NEAREST, bytes_of};
 use super::{Built, DIMENSION, EF_CONSTRUCTION, INDEX, LINKS, sweep};
 use crate::Backends;
 use crate::measure::{Process, timed};
+use crate::parameters::Scenario;
 use crate::parameters::values_of;
 use crate::plugins;
 use crate::record::Row;
@@ -54,7 +55,11 @@ pub(super) fn replace_servers(round: &mut Round) -> Result<()> {
         if is_library(name) {
             System::new(name, Kind::Peer, [])
         } else {
-            System::new(name, Kind::Dovetail(name.clone()), [])
+            System::in_process(
+                name,
+                Kind::Dovetail(name.clone()),
+                Scenario(vec![(INDEX.name.to_owned(), name.clone())]),
+            )
         }
     };
     let names = values_of(&round.params, INDEX.name);

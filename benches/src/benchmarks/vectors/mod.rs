@@ -18,8 +18,9 @@ use self::servers::Storage;
 use super::common::CORES;
 use crate::parameters::{Only, Parameter, Role, Scenario, parameters, values_of};
 use crate::plugins;
-use crate::record::{Metric, Plot, Row, Unit};
+use crate::record::{Metric, Plot, Row, Section, Unit};
 use crate::round::{Benchmark, Round};
+use crate::server::{DOVETAIL, Kind};
 
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "vectors",
@@ -46,6 +47,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         let has_graph = Only::Unless(INDEX.name, &["flat"]);
         has_graph.need(params).filter(|_| param == LINKS.name)
     },
+    upgrade: add_indexes,
     ..Benchmark::DEFAULT
 };
 
@@ -115,6 +117,7 @@ fn round(round: &mut Round) -> Result<()> {
         indexes::replace_servers(round)?;
     }
 
+    let compares_links = LINKS.all_in(&round.params).len() > 1;
     // The ground truth takes long to find, so all measurements of the same data share it.
     let mut kept: Option<(Scenario, Data)> = None;
     round.measure_each(|trial, row| {
@@ -128,16 +131,26 @@ fn round(round: &mut Round) -> Result<()> {
         let (_, data) = kept.insert((of_data, data));
 
         if is_in_process {
-            return indexes::measure(trial, data, row);
+            indexes::measure(trial, data, row)?;
+        } else {
+            let mut server = trial.start_server(&[])?;
+            server.watched(|server| servers::measure(trial.scenario, server, data, row))?;
         }
-        let mut server = trial.start_server(&[])?;
-        server.watched(|server| servers::measure(trial.scenario, server, data, row))
-    })?;
+        if compares_links {
+            draw_memory(row);
+        }
+        Ok(())
+    })
+}
 
-    if values_of(&round.params, LINKS.name).len() > 1 {
-        round.results.rows.iter_mut().for_each(draw_memory);
+/// In results of version 1, an index of Dovetail was only the name of its row.
+fn add_indexes(section: &mut Section) {
+    for row in section.rows.iter_mut().chain(&mut section.failures) {
+        if row.kind == Kind::Dovetail(row.system.clone()) {
+            DOVETAIL.clone_into(&mut row.server);
+            row.settings.push(INDEX.name, &row.system);
+        }
     }
-    Ok(())
 }
 
 /// Gives `keys` and `dimension` their values, so that the results state the sizes that were really used.

@@ -104,7 +104,7 @@ impl Side {
 
 fn partition(trial: Trial<'_>, transcript: &mut Transcript, policy: Policy) -> Result<()> {
     let mut system = trial.system.clone();
-    system.settings.push(format!("ack={}", policy.name()));
+    system.settings.push("ack", policy.name());
     let system = &ack::configured(&system, REPLICAS)?;
     let mut primary = trial.testbed.primary(system)?;
     let uplink = Proxy::to(primary.port())?;

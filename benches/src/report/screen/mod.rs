@@ -12,6 +12,7 @@ pub(crate) mod ranking;
 use super::advice::wrapped;
 use super::bars::Group;
 use super::{Table, thousands};
+use crate::parameters::Scenario;
 
 use crate::record::{Metric, Row, Section};
 use crate::server::Kind;
@@ -95,7 +96,11 @@ impl Advice {
 impl Screen {
     /// `None` for a section of another benchmark, or one that does not fit this form.
     pub(crate) fn of(section: &Section) -> Option<Self> {
-        section.facts().screen?(section)
+        // The advice is about the backends of one build.
+        section
+            .facts()
+            .screen
+            .filter(|_| section.builds.is_empty())?(section)
     }
 
     /// The text for the terminal, which ends with the `warnings`.
@@ -124,22 +129,28 @@ impl Screen {
     }
 }
 
-/// The rows of a section. A variant of Dovetail is named by its value of the compared `parameter`, and then by the settings
-/// that not all variants share: `io_uring io-uring-multishot=no`.
-pub(crate) fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
-    let prefix = format!("{parameter}=");
-    let is_variant = |row: &Row| matches!(row.kind, Kind::Dovetail(_));
-    let tells_apart = |setting: &str| {
-        let mut variants = section.rows.iter().filter(|row| is_variant(row));
-        !setting.starts_with(&prefix)
-            && variants.any(|row| !row.settings.iter().any(|own| own == setting))
-    };
+/// The settings of a variant of Dovetail that not all variants share, apart from the compared `parameter`.
+pub(crate) fn other_settings(section: &Section, row: &Row, parameter: &str) -> Scenario {
+    let variants = section.rows.iter().filter(|row| is_variant(row));
+    row.settings.only(|param| {
+        param != parameter
+            && variants
+                .clone()
+                .any(|other| other.settings.given(param) != row.settings.given(param))
+    })
+}
 
+fn is_variant(row: &Row) -> bool {
+    matches!(row.kind, Kind::Dovetail(_))
+}
+
+/// The rows of a section. A variant of Dovetail is named by its value of the compared `parameter`, and then by its
+/// [`other_settings`]: `io_uring io-uring-multishot=no`.
+pub(crate) fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
     let mut rows = section.rows.clone();
     for row in rows.iter_mut().filter(|row| is_variant(row)) {
-        let settings = row.settings.iter().map(String::as_str);
-        let compared = settings.clone().filter_map(|one| one.strip_prefix(&prefix));
-        let words = Vec::from_iter(compared.chain(settings.filter(|one| tells_apart(one))));
+        let mut words = Vec::from(other_settings(section, row, parameter));
+        words.splice(..0, row.settings.given(parameter).map(str::to_owned));
         if !words.is_empty() {
             row.system = words.join(" ");
         }
@@ -149,20 +160,12 @@ pub(crate) fn with_short_names(section: &Section, parameter: &str) -> Vec<Row> {
 
 /// The lines with which the system of `row` was started, for the directives `names` and those that the user has varied.
 pub(crate) fn directives_of(section: &Section, row: &Row, names: &[&str]) -> Vec<String> {
-    let is_same = |other: &&Row| other.kind == row.kind && other.settings == row.settings;
-    let mut same = section.rows.iter().filter(is_same);
-    let Some(original) = same
-        .clone()
-        .find(|other| other.system == row.system)
-        .or(same.next())
-    else {
+    let is_same = |other: &&Row| other.system_columns() == row.system_columns();
+    let Some(original) = section.rows.iter().find(is_same) else {
         return Vec::new();
     };
 
-    let varied = row
-        .settings
-        .iter()
-        .filter_map(|setting| setting.split('=').next());
+    let varied = row.settings.pairs().map(|(param, _)| param);
     let names = crate::record::distinct(
         names
             .iter()
@@ -229,6 +232,29 @@ pub(crate) mod testing {
     /// The `screen` of these rows, with single spaces between its words.
     pub(crate) fn text_of(screen: fn(&Section) -> Option<Screen>, rows: &[Row]) -> String {
         text_in(Section::default(), screen, rows)
+    }
+
+    /// Checks that the advice of `screen` is the same for many orders of the rows, and returns it.
+    pub(crate) fn advice_in_any_order(
+        screen: fn(&Section) -> Option<Screen>,
+        rows: &[Row],
+    ) -> String {
+        use rand::SeedableRng as _;
+        use rand::seq::SliceRandom as _;
+
+        let mut section = Section {
+            rows: rows.to_vec(),
+            ..Section::default()
+        };
+        let advice = |section: &Section| format!("{:?}", screen(section).unwrap().advice);
+        let expected = advice(&section);
+        for seed in 0..8 {
+            section
+                .rows
+                .shuffle(&mut rand::rngs::SmallRng::seed_from_u64(seed));
+            assert_eq!(advice(&section), expected, "order {seed}");
+        }
+        expected
     }
 
     /// A section whose recorded server has these `directives`.

@@ -74,12 +74,7 @@ impl Axes {
     fn charts(&self, course: &OverTime) -> [Chart; 2] {
         let line = |name: &str, colour, value: fn(&Interval) -> Option<f64>| {
             let point = |one: &Interval| (one.end_second, value(one).unwrap_or(f64::NAN));
-            Series {
-                name: name.to_owned(),
-                colour,
-                points: course.intervals.iter().map(point).collect(),
-                ranges: Vec::new(),
-            }
+            Series::new(name, colour, course.intervals.iter().map(point).collect())
         };
         let marks = course
             .events

@@ -110,7 +110,7 @@ impl Intervals {
 }
 
 /// Formats a ratio with its interval: `1.12 (1.08-1.15)`.
-fn ratio_text(ratio: Ratio) -> String {
+pub(crate) fn ratio_text(ratio: Ratio) -> String {
     let [estimate, low, high] = [ratio.estimate, ratio.low, ratio.high].map(|value| {
         if value < 1.0 {
             format!("{value:.2}")

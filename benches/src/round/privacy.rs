@@ -15,7 +15,7 @@ fn stand_in(placeholder: &str, value: &str) -> String {
 
 impl Benchmark {
     /// What the results show instead of `value`, if the parameter `name` is private.
-    fn stand_in(&self, name: &str, value: &str) -> Option<String> {
+    pub(super) fn stand_in(&self, name: &str, value: &str) -> Option<String> {
         let param = self.parameter(name)?;
         (param.is_private)(value).then(|| stand_in(param.placeholder, value))
     }
@@ -30,7 +30,7 @@ impl Benchmark {
         public
     }
 
-    pub(super) fn public_parameters(&self, params: &Parameters) -> Parameters {
+    pub(crate) fn public_parameters(&self, params: &Parameters) -> Parameters {
         let mut public = params.clone();
         for (name, values) in &mut public {
             if let Some(stand_in) = self.stand_in(name, &values.join(",")) {
@@ -41,7 +41,7 @@ impl Benchmark {
     }
 
     /// The `options` of a run with these parameters. Beside a private parameter, they show no path either.
-    pub(super) fn public_options(
+    pub(crate) fn public_options(
         &self,
         params: &Parameters,
         mut options: Vec<String>,
