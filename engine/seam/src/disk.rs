@@ -66,15 +66,27 @@ pub enum Claim {
     Exclusive,
     /// Like `Shared`, but no other server whose claim has the same key. See [`Self::of_aof`].
     Aof(u32),
+    /// All servers but one whose claim has the same key. It is held beside any of the other claims. See [`Self::of_snapshot`].
+    Snapshot(u32),
 }
 
 impl Claim {
     /// The claim of a server with this `appendfilename`. Servers with other names may share the directory.
     #[must_use]
     pub fn of_aof(name: &str) -> Self {
-        let [low, high, higher, highest, ..] = FileChecksum::of(name.as_bytes()).to_le_bytes();
-        Self::Aof(u32::from_le_bytes([low, high, higher, highest]))
+        Self::Aof(key_of(name))
     }
+
+    /// The claim of a server that writes the snapshot with this `dbfilename`.
+    #[must_use]
+    pub fn of_snapshot(name: &str) -> Self {
+        Self::Snapshot(key_of(name))
+    }
+}
+
+fn key_of(name: &str) -> u32 {
+    let [low, high, higher, highest, ..] = FileChecksum::of(name.as_bytes()).to_le_bytes();
+    u32::from_le_bytes([low, high, higher, highest])
 }
 
 /// The parts of a file that a sync makes durable.
@@ -360,12 +372,13 @@ pub trait Disk: fmt::Debug {
     fn make_folder_with(&mut self, path: &Path, _access: Access<'_>) -> DiskResult<()> {
         self.make_folder(path)
     }
-    /// Claims the directory of the AOF for this disk and all its handles, until they are dropped or make another claim. A disk
-    /// may make any claim exclusive. The default, which suits a backend that only one process uses, does nothing.
+    /// Claims the directory of the AOF or of the snapshot for this disk and all its handles, until they are dropped or make another
+    /// claim for the same purpose. A disk may make any claim of an AOF exclusive. The default, which suits a backend that only one
+    /// process uses, does nothing.
     ///
     /// # Errors
     /// `EBUSY` if another server's claim conflicts with it, and `ENOENT` if there is no such directory. Where locks do not work, a
-    /// shared claim succeeds, and that of an AOF fails with [`ErrorKind::Unsupported`].
+    /// shared claim succeeds, and one with a key fails with [`ErrorKind::Unsupported`].
     fn claim_folder(&mut self, _path: &Path, _claim: Claim) -> DiskResult<()> {
         Ok(())
     }
