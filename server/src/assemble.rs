@@ -186,12 +186,17 @@ impl Assembly {
         })
     }
 
+    /// The configuration as the engine has completed it.
+    pub(crate) fn config(&self) -> &Config {
+        match &self.program {
+            Program::Plain(engine) => engine.config(),
+            Program::WithTestCommands(engine) => engine.config(),
+        }
+    }
+
     /// The startup lines for the server's log about the available memory and CPU time, and the disk for cold values.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
-        let config = match &self.program {
-            Program::Plain(engine) => engine.config(),
-            Program::WithTestCommands(engine) => engine.initial_config(),
-        };
+        let config = self.config();
         let mut lines = self.resources.report(config);
         lines.extend(cold::report(config));
         lines

@@ -58,6 +58,7 @@ pub(crate) struct TakenLine {
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
     let mut config = container::default_config();
+    config.offer_default_aof();
     backends.register(&mut config)?;
     let commands = command_table(backends);
     load_into(config, sources, commands.catalog(), commands, |_| false)

@@ -57,7 +57,7 @@ pub(crate) fn typed(error: anyhow::Error) -> Error {
     if let Some(cause) = error.downcast_ref::<StartError>() {
         let kind = match cause {
             StartError::ColdStore(_) => ErrorKind::Io,
-            StartError::AofInUse(_) => ErrorKind::Locked,
+            StartError::AofInUse(_) | StartError::SnapshotInUse(_) => ErrorKind::Locked,
             _ => ErrorKind::Invalid,
         };
         return Error::new(kind, message).with_source(cause.clone());

@@ -7,6 +7,7 @@ use crate::invocation::Invocation;
 use crate::sentinel;
 use anyhow::{Result, bail};
 use dovetail_config::Config;
+use dovetail_seam::persistence::own_aof_folder;
 use std::path::PathBuf;
 
 /// The directives that name a file to which a server or a sentinel may write.
@@ -47,6 +48,9 @@ pub(crate) fn list(server: &Invocation, backends: &Backends) -> Result<String> {
     if matches!(server, Invocation::Server(_)) {
         written.extend(DATA_FILES.map(value));
         let defaults = Config::default();
+        if value("dbfilename") != value_of(&defaults, "dbfilename") {
+            written.push(own_aof_folder(&value("dbfilename")));
+        }
         for (switch, path, suffix) in OPTIONAL_FILES {
             if value(switch) != value_of(&defaults, switch) {
                 written.push(value(path) + suffix);

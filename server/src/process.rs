@@ -230,23 +230,23 @@ pub(crate) fn backlog_warning(config: &Config) -> Option<String> {
     })
 }
 
-/// Warns if the server is to save, but cannot create files in its working directory.
+/// Warns if the server is to save, but cannot create files in its working directory. Returns false after that warning.
 ///
 /// # Errors
 /// In a container, instead of the warning. A container that cannot save is killed at its next stop, with all its data.
-pub(crate) fn check_folder(config: &Config, log: &Log) -> Result<()> {
+pub(crate) fn check_folder(config: &Config, log: &Log) -> Result<bool> {
     if !config.persistence.appendonly && config.persistence.save.0.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
     let Err(error) = tempfile::tempfile_in(".") else {
-        return Ok(());
+        return Ok(true);
     };
     // A server on a full disk still serves reads, and recovers when there is room.
     if matches!(
         error.kind(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded
     ) {
-        return Ok(());
+        return Ok(true);
     }
 
     let folder = std::env::current_dir().unwrap_or_default();
@@ -265,7 +265,7 @@ pub(crate) fn check_folder(config: &Config, log: &Log) -> Result<()> {
     let line =
         format!("WARNING: {problem}. Let the server write there, or change dir. {alternative}");
     log.line(log_event::SAVE_FAILED, &line);
-    Ok(())
+    Ok(false)
 }
 
 #[cfg(test)]

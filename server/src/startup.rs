@@ -25,10 +25,11 @@ use dovetail_backends::sys::signal;
 use dovetail_config::{Config, FATAL_HEADLINE, Text, TlsAuthClients};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::shell_word;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -258,12 +259,15 @@ fn run(
     let log = &settings.log;
     let line = format!("The data directory is {}", config.process.dir);
     log.line(log_event::STARTING, &line);
-    process::check_folder(config, log)?;
+    let can_save = process::check_folder(config, log)?;
     process::apply_kernel_settings(config);
     process::assign_cpus(config, log);
 
     let stop_source = StopSource::Signals { interrupted: false };
     let assembly = Assembly::new(settings.clone(), stop_source, invoked, title, backends)?;
+    if can_save {
+        log.line(log_event::STARTING, &what_is_kept(assembly.config()));
+    }
     if assembly.event_loop.host.listeners.borrow().is_empty() {
         bail!("Configured to not listen anywhere, exiting. Set port or unixsocket.");
     }
@@ -292,6 +296,34 @@ fn run(
     let ended = assembly.run();
     supervisor::log_failure(log, settings.supervisor.notify_stopping());
     ended
+}
+
+/// Says which files have the data, and what a crash loses.
+fn what_is_kept(config: &Config) -> String {
+    let names = &config.persistence;
+    let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
+    let snapshot = dir.join(names.dbfilename.to_text());
+    let snapshots = format!("Snapshots are saved in {}", snapshot.display());
+    if !names.appendonly {
+        return if names.save.0.is_empty() {
+            "There is no AOF and no save point, so a restart loses the writes since the last SAVE or BGSAVE".to_owned()
+        } else {
+            format!("{snapshots}. There is no AOF, so a crash loses the writes since the last one")
+        };
+    }
+
+    let mut line = format!(
+        "Every write is kept in the AOF in {} (appendfsync {})",
+        dir.join(names.appenddirname.to_text()).display(),
+        names.appendfsync.keyword()
+    );
+    if !names.save.0.is_empty() {
+        line = format!("{line}. {snapshots}");
+    }
+    if config.has_default_aof() {
+        line.push_str(". To run without an AOF, pass --appendonly no");
+    }
+    line
 }
 
 /// Sets up the process, creates the sentinel, and runs it until it shuts down.

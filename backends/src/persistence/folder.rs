@@ -312,6 +312,31 @@ impl Folder {
         Ok(remaining)
     }
 
+    /// The files of a copy of this AOF: those to load, any others with data, and last the manifest.
+    pub(super) fn names_to_keep(&self) -> DiskResult<Vec<String>> {
+        let mut kept = self.files.names(&self.path)?;
+        kept.retain(|name| {
+            let is_listed = self.manifest.loaded().any(|file| file.name == *name);
+            is_listed || is_data(names::file_kind(&self.prefix, name))
+        });
+        kept.push(names::manifest(&self.prefix));
+        Ok(kept)
+    }
+
+    /// The single-file AOF of Redis 6 or older that [`Self::adopt_single_file_aof`] would move into this directory.
+    pub(super) fn single_file_aof(&self) -> DiskResult<Option<StoredFile>> {
+        if self.has_aof() || !self.files.names(&self.dir)?.contains(&self.prefix) {
+            return Ok(None);
+        }
+        let path = self.dir.join(&self.prefix);
+        Ok(Some(StoredFile {
+            len: self.files.len(&path)?,
+            path,
+            name: self.prefix.clone(),
+            role: FileRole::Base,
+        }))
+    }
+
     fn entries_to_load(&self) -> impl Iterator<Item = (&ManifestEntry, FileRole)> {
         let base = self.manifest.base.iter().map(|file| (file, FileRole::Base));
         let incrs = self.manifest.incrs.iter();
@@ -687,13 +712,6 @@ impl Folder {
         self.files.remove_leftovers(&self.dir, own, &|name| {
             names::rewriting_process(&self.name, &self.prefix, name)
         });
-    }
-
-    /// The path of the manifest, if it exists.
-    pub(super) fn find_manifest(&self) -> DiskResult<Option<PathBuf>> {
-        let name = names::manifest(&self.prefix);
-        let is_there = self.files.names(&self.path)?.contains(&name);
-        Ok(is_there.then(|| self.at(&name)))
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::files::{self, Files};
 use super::folder::{Folder, KeptIncrement};
-use dovetail_aof::names;
+use dovetail_aof::Manifest;
 use dovetail_base::Now;
 use dovetail_seam::disk::Access;
 use dovetail_seam::persistence::{
@@ -108,6 +108,12 @@ impl Rdb {
         Folder::new(self.files.clone(), &self.settings)
     }
 
+    fn loaded_folder(&self) -> PersistResult<Folder> {
+        let mut folder = self.folder();
+        folder.load()?;
+        Ok(folder)
+    }
+
     /// Makes a finished base file the only file of the AOF. A later start with `appendonly yes` loads it.
     fn install_base(&self, save: &Save) -> PersistResult<()> {
         let mut folder = self.folder();
@@ -148,45 +154,52 @@ impl Persistence for Rdb {
             ));
         }
 
-        if snapshot.is_none()
-            && let Some(manifest) = self.folder().find_manifest()?
-        {
-            notes.push(format!(
-                "The append-only log {} was not loaded because appendonly is no, so the dataset is \
-                 empty. To load the log, restart with appendonly yes",
-                manifest.display()
-            ));
-        }
-
         let files = Vec::from_iter(snapshot);
         Ok(StoredFiles { files, notes })
     }
 
     fn find_ignored(&mut self) -> PersistResult<Vec<StoredFile>> {
-        let mut folder = self.folder();
-        folder.load()?;
-        folder.remaining_files()
+        let folder = self.loaded_folder()?;
+        match folder.single_file_aof()? {
+            Some(single) => Ok(vec![single]),
+            None => folder.remaining_files(),
+        }
     }
 
     fn keep_ignored(&mut self, suffix: &str) -> PersistResult<()> {
-        let listed = self.find_ignored()?.into_iter().map(|file| file.name);
+        let folder = self.loaded_folder()?;
         let Settings {
-            dir,
-            aof_folder,
-            log,
-            ..
+            dir, aof_folder, ..
         } = &self.settings;
-        let from = dir.join(aof_folder);
-        let to = dir.join(format!("{aof_folder}{suffix}"));
 
-        self.files
-            .disk()
-            .make_folder_with(&to, Access::Like(&from))?;
-        for name in listed.chain([names::manifest(log)]) {
-            self.files.keep_as(&from.join(&name), &to.join(&name))?;
+        if let Some(single) = folder.single_file_aof()? {
+            let kept = dir.join(format!("{}{suffix}", single.name));
+            self.files.keep_as(&single.path, &kept)?;
+        } else {
+            let from = dir.join(aof_folder);
+            let to = dir.join(format!("{aof_folder}{suffix}"));
+            self.files
+                .disk()
+                .make_folder_with(&to, Access::Like(&from))?;
+            for name in folder.names_to_keep()? {
+                self.files.keep_as(&from.join(&name), &to.join(&name))?;
+            }
+            self.files.sync_folder(&to)?;
         }
-        self.files.sync_folder(&to)?;
         Ok(self.files.sync_folder(dir)?)
+    }
+
+    fn discard_ignored(&mut self) -> PersistResult<()> {
+        let mut folder = self.loaded_folder()?;
+        folder.claim()?;
+        match folder.single_file_aof()? {
+            Some(single) => {
+                self.files.remove_if_present(&single.path)?;
+                Ok(self.files.sync_folder(&self.settings.dir)?)
+            }
+            // The next AOF removes the files as leftovers.
+            None => Ok(folder.commit(Manifest::default())?.synced?),
+        }
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {

@@ -181,6 +181,7 @@ impl Config {
                 .and_then(|()| row.check_feature(&next))
                 .map_err(|reason| SetError::Failed { name, reason })?;
             next.set_derived(row.name, false);
+            next.note_persistence_choice(row.name);
         }
 
         // A lower limit deletes the only copy of the past.

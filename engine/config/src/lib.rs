@@ -16,6 +16,7 @@
 
 mod backend;
 mod choice;
+mod default_aof;
 mod directive;
 mod directives;
 mod document;
@@ -156,6 +157,8 @@ pub struct Config {
     process_memory_limit: Option<u64>,
     /// Whether the kernel kills the process at that limit, instead of swapping or slowing it down.
     is_process_limit_hard: bool,
+    /// Whether the AOF follows from a configuration that says nothing about persistence.
+    default_aof: default_aof::DefaultAof,
     /// The directives whose present value the server has chosen.
     derived: rewrite::Derived,
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the

@@ -338,6 +338,7 @@ impl Config {
             self.set_shard_defaults(|name| already_set.contains(&name));
         }
         self.apply_member_defaults(|name| already_set.contains(&name));
+        self.apply_default_aof(|name| already_set.contains(&name));
 
         // CONFIG REWRITE needs to know which values come from included files.
         self.included.clear();

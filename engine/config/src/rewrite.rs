@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - It adds no line for a value that the server has derived. Such a line would outlive its reason, and Redis might not start with it.
+//!   The default AOF gets its line once another line, such as `save`, would turn it off.
 //! - It writes no value that comes from the environment, where the operator has put it to keep it out of the file.
 
 use super::directive::{Directive, Visibility};
@@ -19,8 +20,8 @@ pub(super) struct Derived(BTreeSet<&'static str>);
 
 impl Default for Derived {
     fn default() -> Self {
-        // Loading an AOF asks whether the operator has turned on the checksums.
-        Self(BTreeSet::from(["aof-checksum", "bind"]))
+        // Loading an AOF asks whether the operator has turned on the checksums, and named its directory.
+        Self(BTreeSet::from(["aof-checksum", "appenddirname", "bind"]))
     }
 }
 
@@ -223,6 +224,9 @@ impl Config {
         default.replication.quorum_members = self.replication.quorum_members.clone();
         default.apply_member_defaults(|_| false);
         default.replication.quorum_members = MemberList::default();
+        if let Some(implied) = self.implied_appendonly() {
+            default.persistence.appendonly = implied;
+        }
 
         let mut new = Vec::new();
         for row in all().filter(|row| row.visibility != Visibility::FileOnly) {

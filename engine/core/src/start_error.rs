@@ -30,6 +30,8 @@ pub enum StartError {
     Persistence(String),
     /// Another server uses the AOF in this directory.
     AofInUse(PathBuf),
+    /// Another server writes the snapshot at this path.
+    SnapshotInUse(PathBuf),
     /// The store for cold values cannot be started.
     ColdStore(String),
 }
@@ -49,6 +51,13 @@ impl fmt::Display for StartError {
             Self::Persistence(why) => out.write_str(why),
             Self::AofInUse(folder) => {
                 write!(out, "Can't start: {}", PersistError::InUse(folder.clone()))
+            }
+            Self::SnapshotInUse(path) => {
+                write!(
+                    out,
+                    "Can't start: {}",
+                    PersistError::SnapshotInUse(path.clone())
+                )
             }
             Self::ColdStore(why) => write!(out, "Can't start the store for cold values: {why}"),
         }

@@ -191,7 +191,7 @@ log_events! {
     AOF_SWITCH_FAILED Warning "aof-switch-failed" "The append-only file could not be enabled or disabled.";
     AOF_CHANGES_LOST Warning "aof-changes-lost" "The append-only file was disabled before the latest changes were written to it.";
     AOF_TRUNCATED Warning "aof-truncated" "An incomplete tail was removed from the append-only file.";
-    AOF_LOCK Warning "aof-lock" "Another server uses the append-only file, or its file system cannot keep one out.";
+    AOF_LOCK Warning "aof-lock" "Another server uses the snapshot or the append-only file, or the file system cannot keep one out.";
     AOF_FILE_REMOVED Notice "aof-file-removed" "A file left over from a failed rewrite was deleted.";
     AOF_CLOSING Notice "aof-closing" "The append-only file is being synced before shutdown.";
     AOF_CLOSE_FAILED Warning "aof-close-failed" "The final write to the append-only file failed.";

@@ -15,7 +15,9 @@ mod settings;
 pub use backlog::{Backlog, BacklogFile};
 pub use cut_off::{keep_cut_off, keep_torn_end};
 pub use error::{PersistError, PersistResult, drop_damaged_command, shell_word};
-pub use files::{FileRole, Format, Save, SaveKind, StoredFile, StoredFiles, unfinished_stem};
+pub use files::{
+    FileRole, Format, Save, SaveKind, StoredFile, StoredFiles, own_aof_folder, unfinished_stem,
+};
 pub use history::{ColdFiles, History, HistoryRequest, HistoryStatus};
 pub use hot_backup::HotBackup;
 pub use log::{AofEnd, AofFailure, AofStart, AppendLog, Progress};
@@ -99,6 +101,14 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// Those of the disk. The default always fails.
     fn keep_ignored(&mut self, _suffix: &str) -> PersistResult<()> {
+        Err(PersistError::NoPersistence)
+    }
+
+    /// Gives up the AOF of [`Self::find_ignored`] atomically, so that a new one can begin in its place. The engine has kept it.
+    ///
+    /// # Errors
+    /// Those of the disk. The default always fails.
+    fn discard_ignored(&mut self) -> PersistResult<()> {
         Err(PersistError::NoPersistence)
     }
 

@@ -172,7 +172,7 @@ impl<P: TestFolder> Fixture<P> {
         let Some(log) = self.backend.log() else {
             return Ok(());
         };
-        let begun = log.begin(FEED_BEGIN, start, &empty_snapshot(self.now, None));
+        let begun = log.begin(FEED_BEGIN, start, &empty_base(self.now));
         self.has_begun = begun.is_ok();
         begun
     }
@@ -386,6 +386,8 @@ impl<P: TestFolder> Fixture<P> {
 
     pub(super) fn names(&mut self, folder: &Path) -> Vec<String> {
         let mut names = self.disk.borrow_mut().file_names(folder).unwrap();
+        // The lock files belong to the disk, and not to the backend.
+        names.retain(|name| !name.starts_with(".dovetail-"));
         names.sort();
         names
     }
@@ -442,7 +444,7 @@ impl<P: TestFolder> Fixture<P> {
                 found.end = AofEnd::default();
                 preamble = whole(Format::Rdb, found.number).len();
                 if !bytes.starts_with(&whole(Format::Rdb, found.number)) {
-                    preamble = empty_snapshot(self.now, None).len();
+                    preamble = empty_base(self.now).len();
                 }
                 // Commands or annotations may follow the snapshot in the same file.
                 if !matches!(bytes.get(preamble), Some(b'*' | b'#')) {
@@ -581,4 +583,8 @@ fn make(disk: &mut dyn Disk, path: &Path, mut bytes: &[u8]) -> DiskResult<()> {
     disk.sync(file, Sync::All)?;
     disk.close(file);
     Ok(())
+}
+
+fn empty_base(now: Now) -> Vec<u8> {
+    empty_snapshot(now, ("other-copy", "0 0 unknown"), None)
 }

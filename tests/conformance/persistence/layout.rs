@@ -41,7 +41,8 @@ pub(super) fn a_base_written_without_a_log_can_be_used_as_a_log<P: TestFolder>(
     fixture.write_save(&save, 5).unwrap();
     fixture.abort_save(save);
     assert_eq!(fixture.names(&fixture.home()), [""; 0]);
-    assert_eq!(fixture.backend.find_files().unwrap().notes.len(), 1);
+    assert_eq!(fixture.backend.find_files().unwrap().files, []);
+    assert_eq!(fixture.backend.find_ignored().unwrap().len(), 1);
     for entry in logs() {
         fixture.entry = entry;
         assert_eq!(fixture.restart(), 4, "{}", entry.name);

@@ -88,6 +88,7 @@ pub(super) fn a_log_begins_with_an_empty_base<P: TestFolder>(fixture: &mut Fixtu
         ("redis-ver", "7.2.4"),
         ("redis-bits", "64"),
         ("ctime", "1700000000"),
+        ("other-copy", "0 0 unknown"),
         ("aof-base", "1"),
     ];
     assert_eq!(

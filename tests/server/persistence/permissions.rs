@@ -285,7 +285,12 @@ fn the_files_of_a_full_resync_are_private_on_both_sides(setup: &Setup) -> Result
 
 fn an_ignored_aof_is_kept_as_private_as_it_was(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("appendonly", "no");
-    let server = start_in_dir(&launch, with_private_aof()?)?;
+    let dir = with_private_aof()?;
+    // Without a snapshot, the AOF would have the only copy, and stop the start.
+    let snapshot = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
+    fs::write(dir.path().join("dump.rdb"), snapshot)?;
+
+    let server = start_in_dir(&launch, dir)?;
     ensure_mode(&await_entry(server.dir(), ".ignored-")?, 0o700)
 }
 

@@ -205,7 +205,15 @@ fn systemd_learns_how_far_loading_has_come(setup: &Setup) -> Result<()> {
         return Ok(());
     }
     let root = TempDir::new()?;
-    let arguments = ["--dir", "{root}", "--supervised", "systemd"];
+    // A snapshot is loaded in one step, and an AOF file by file.
+    let arguments = [
+        "--dir",
+        "{root}",
+        "--supervised",
+        "systemd",
+        "--appendonly",
+        "no",
+    ];
     let mut first = Started::new(setup, &root, &arguments)?;
     first.client()?.expect("SET k v", "+OK\r\n")?;
     ensure!(first.terminate()? == 0, "{}", first.output());

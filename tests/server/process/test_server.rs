@@ -123,7 +123,8 @@ fn a_saving_child_ends_with_the_test_server(setup: &Setup) -> Result<()> {
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     let dir = client.say("CONFIG GET dir")?.elements()[1].text();
     until("the child has opened its file", || {
-        Ok(std::fs::read_dir(&dir)?.next().map(drop))
+        let mut entries = std::fs::read_dir(&dir)?.flatten();
+        Ok(entries.find(|entry| entry.file_name().to_string_lossy().starts_with("temp-")))
     })?;
     server.child.wait()?;
 

@@ -134,7 +134,9 @@ impl Diary {
             .disk
             .clone()
             .file_names(Path::new("/data/appendonlydir"));
-        names.expect("the disk works").len()
+        let mut names = names.expect("the disk works");
+        names.retain(|name| name != "appendonly.aof.owner");
+        names.len()
     }
 
     fn read(&self, name: &impl ToString, checksum: u64) -> String {

@@ -118,7 +118,8 @@ group! {
         sanitize_dump_payload: SanitizePayload = SanitizePayload::No,
         "sanitize-dump-payload", choice::<SanitizePayload>(), Mutable, Live;
 
-        /// Whether the server writes every change to the append-only file (AOF).
+        /// Whether the server writes every change to the append-only file (AOF). If none of `appendonly`, `save`
+        /// and `persistence-backend` is given, it does, unless `maxmemory-policy` begins with `allkeys-`.
         appendonly: bool = false,
         "appendonly", Kind::Bool, Mutable(PersistenceBackend), Live;
 
@@ -142,7 +143,8 @@ group! {
         appendfilename: Text = Text::from("appendonly.aof"),
         "appendfilename", bare_name(check_appendfilename), StartOnly, Live;
 
-        /// Subdirectory of `dir` that holds the AOF files.
+        /// Subdirectory of `dir` that holds the AOF files. Unless it is given, a server with the default AOF and
+        /// another `dbfilename` uses `DBFILENAME.appendonlydir`, and so does a server that finds the AOF of another.
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 

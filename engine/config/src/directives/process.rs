@@ -67,7 +67,8 @@ fn check_locale(name: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// The process: its directory, start, shutdown and system settings.
     Process at process {
-        /// Working directory. Relative file names are resolved against it.
+        /// Working directory. Relative file names are resolved against it. CONFIG SET cannot change it while the
+        /// AOF is on.
         dir: Text = Text::from("./"),
         "dir", Kind::PlainText, Protected(Process, Storage), Live;
 

@@ -20,7 +20,7 @@ group! {
         key_load_delay_us: i32 = 0,
         "key-load-delay", int(i32::MIN as i64, i32::MAX as i64), Mutable, Live, Hidden;
 
-        /// Milliseconds that a starting server waits for another one to give up its AOF.
+        /// Milliseconds that a starting server waits for another one to give up its snapshot or its AOF.
         aof_lock_wait_ms: u32 = 30_000,
         "aof-lock-wait", int(0, i32::MAX as i64), StartOnly, Live, Hidden;
 

@@ -587,6 +587,7 @@ fn the_commented_lines_of_the_generated_file_give_the_defaults() {
     // The file has lines for them.
     defaults.set_derived("bind", false);
     defaults.set_derived("aof-checksum", false);
+    defaults.set_derived("appenddirname", false);
     assert_eq!(load(&uncommented.join("\n")).unwrap(), defaults);
 }
 

@@ -13,7 +13,7 @@ use dovetail_seam::value_type::Page;
 use sha1_smol::Sha1;
 
 /// A digest; all zeros for an empty dataset or a missing key.
-pub(super) type Digest = [u8; 20];
+pub(crate) type Digest = [u8; 20];
 
 /// Combines two digests by XOR, so the order of additions does not matter.
 fn add(sum: &mut Digest, other: Digest) {
@@ -129,7 +129,7 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut ColdPageReader>
 }
 
 /// Like [`digest`], for a value that may be cold. A paged value is read page by page, unless it is the value of a module.
-pub(super) fn of_value(
+pub(crate) fn of_value(
     keyspace: &Keyspace,
     prefix: &[&[u8]],
     entry: Entry<'_>,

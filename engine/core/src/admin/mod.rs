@@ -5,7 +5,7 @@
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod debug;
-mod digest;
+pub(crate) mod digest;
 pub(crate) mod flush;
 pub(crate) mod info;
 pub(crate) mod lolwut;

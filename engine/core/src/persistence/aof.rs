@@ -86,7 +86,9 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
         fits.map_err(|why| SetError::refused("persistence-backend", why))?;
     }
 
-    ctx.server.persistence.apply(ctx.config);
+    let persistence = &mut *ctx.server.persistence;
+    persistence.follow_file_names(changes, ctx.config)?;
+    persistence.apply(ctx.config);
     if !changes.affect(Apply::PersistenceBackend) {
         return Ok(());
     }
@@ -224,7 +226,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
         }
     }
 
-    ctx.server.persistence.check_aof_lock(ctx.host, ctx.config);
+    ctx.server.persistence.check_locks(ctx.host, ctx.config);
     update_recording(ctx);
     ctx.propagation.force_select();
 

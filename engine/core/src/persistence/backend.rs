@@ -4,6 +4,7 @@
 //! file. The *marker*, a file in `dir`, names the backend whose AOF is complete. A restart loads that AOF, whatever the
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
+use super::copies::{Inspector, Tiering};
 use super::state::{PersistenceState, folder};
 use super::store::{Store, name_of};
 use super::text_file::{read_text_if_present, remove_file, replace_text};
@@ -162,6 +163,18 @@ pub(crate) fn selected_name(config: &Config) -> &str {
     }
 }
 
+/// The backend that `appendonly no` selects.
+pub(super) fn without_aof(
+    backends: &'static [PersistenceEntry],
+) -> Option<&'static PersistenceEntry> {
+    find(backends, SNAPSHOTS_ONLY)
+}
+
+/// Whether the backend with this `name` is one of those that share the AOF in `appenddirname`.
+pub(super) fn has_built_in_aof(name: &str) -> bool {
+    [LOG, LOG_ON_SNAPSHOT, LOG_ON_CHECKPOINT].contains(&name)
+}
+
 /// The backend that `appendonly yes` selects.
 pub(super) fn built_in_aof(
     backends: &'static [PersistenceEntry],
@@ -194,7 +207,7 @@ pub(super) fn entry_after(
     entry: &'static PersistenceEntry,
     base_format: Format,
 ) -> &'static PersistenceEntry {
-    if ![LOG, LOG_ON_SNAPSHOT, LOG_ON_CHECKPOINT].contains(&entry.name) {
+    if !has_built_in_aof(entry.name) {
         return entry;
     }
 
@@ -300,8 +313,21 @@ impl PersistenceState {
         limits: Limits,
         config: &Config,
     ) -> Result<StoredFiles, String> {
-        if let Some(found) = self.backend.found_at_start.take() {
-            return found;
+        let found = self.backend.found_at_start.take();
+        found.unwrap_or_else(|| self.find_at_start(limits, Tiering::Off, config))
+    }
+
+    fn find_at_start(
+        &mut self,
+        limits: Limits,
+        tiering: Tiering,
+        config: &Config,
+    ) -> Result<StoredFiles, String> {
+        let inspector = Inspector::new(self.disk(), limits, config);
+        if config.has_default_aof()
+            && let Some(stored) = self.snapshot_before_default_aof(&inspector, tiering, config)?
+        {
+            return Ok(stored);
         }
 
         let note = if self.keeps_aof() {
@@ -316,19 +342,24 @@ impl PersistenceState {
                 .get_or_insert(SwitchTime::AfterLoad);
         }
         let mut stored = self.stored().map_err(|error| error.to_string())?;
-        self.compare_copies(&stored.files, limits, config)?;
+        self.compare_copies(&stored.files, &inspector, tiering, config)?;
         stored.notes.extend(note);
         Ok(stored)
     }
 
-    /// As [`Self::stored_at_start`], but keeps the result for its next call.
+    /// As [`Self::stored_at_start`], for a server with a store for cold values. Keeps the result for that method.
     pub(super) fn peek_stored_at_start(
         &mut self,
         limits: Limits,
         config: &Config,
     ) -> &Result<StoredFiles, String> {
-        let stored = self.stored_at_start(limits, config);
+        let stored = self.find_at_start(limits, Tiering::On, config);
         self.backend.found_at_start.insert(stored)
+    }
+
+    /// Removes the marker that an earlier AOF may have left.
+    pub(super) fn remove_backend_marker(&self, config: &Config) -> DiskResult<()> {
+        Marker::of(config).remove(&mut *self.disk.borrow_mut())
     }
 
     /// Opens the backend that the marker names, if that is not the present one. Returns a note for

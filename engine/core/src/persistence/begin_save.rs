@@ -131,7 +131,7 @@ impl PersistenceState {
             return Err(error.clone().into());
         }
         self.make_room_for_save(purpose, context.config, context.host);
-        let save = self.store.begin_save(context.now, purpose);
+        let save = self.begin_file(purpose, context);
         let mut save: Save = save?;
         debug_assert_eq!(
             save.purpose, purpose,

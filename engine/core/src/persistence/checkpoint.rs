@@ -371,6 +371,8 @@ impl PersistenceState {
         checkpoint.set_end(CheckpointEnd::Committed);
         self.checkpoint.stored = StoredCheckpoint::Committed;
         self.replay_cost.on_base_installed();
+        self.note_installed_base(context);
+        self.record_save(SaveKind::Base, context);
         Ok(())
     }
 

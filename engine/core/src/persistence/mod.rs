@@ -12,7 +12,6 @@
 //! - Closing the AOF cancels an unfinished hot backup.
 
 mod aof;
-mod aof_lock;
 mod aof_position;
 mod api;
 mod backend;
@@ -32,6 +31,7 @@ mod held_writes;
 mod history;
 pub(crate) mod info;
 mod load;
+mod locks;
 mod replay_cost;
 mod save;
 mod save_method;

@@ -240,7 +240,7 @@ impl PersistenceState {
         self.make_room_for_save(SaveKind::Snapshot, context.config, context.host);
         // A file on a tmpfs cannot use the pages that the allocator keeps. This purges them if memory is short.
         let _headroom = Headroom::measure(context.host);
-        let save = self.store.begin_save(context.now, SaveKind::Snapshot);
+        let save = self.begin_file(SaveKind::Snapshot, context);
         let mut save = save.map_err(|error| error.to_string())?;
         // The other members would take one long sync of the whole file for a stalled disk.
         if context.replication.has_election() {
@@ -482,6 +482,7 @@ impl PersistenceState {
     }
 
     fn record_success(&mut self, purpose: SaveKind, context: &mut SaveContext<'_>, cow_bytes: u64) {
+        self.record_save(purpose, context);
         let record = self.history_mut(purpose);
         record.last_good_unix_secs = context.now.unix_secs();
         record.used_memory = context.host.used_memory();

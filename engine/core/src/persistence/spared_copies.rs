@@ -3,7 +3,7 @@
 //! They exist to undo a mistake, and the deletion may be one. So only an operator removes them.
 
 use super::copies::IGNORED;
-use super::state::{PersistenceState, folder};
+use super::state::{PersistenceState, aof_folder, folder};
 use dovetail_config::Config;
 use std::path::{Path, PathBuf};
 
@@ -17,12 +17,16 @@ impl PersistenceState {
         let dir = folder(config);
         let mut copies = self.all_set_aside(config);
 
-        let ignored = [&settings.dbfilename, &settings.appenddirname];
+        let ignored = [
+            &settings.dbfilename,
+            &settings.appenddirname,
+            &settings.appendfilename,
+        ];
         let ignored = ignored.map(|name| format!("{name}{IGNORED}"));
         let is_ignored = |name: &str| ignored.iter().any(|start| name.starts_with(start));
         copies.extend(self.entries(&dir, &is_ignored));
 
-        let aof_folder = dir.join(settings.appenddirname.to_text());
+        let aof_folder = aof_folder(config);
         let prefix = settings.appendfilename.to_text();
         let is_cut_off = |name: &str| name.starts_with(&prefix) && name.contains(CUT_OFF);
         copies.extend(self.entries(&aof_folder, &is_cut_off));

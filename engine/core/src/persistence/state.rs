@@ -825,3 +825,8 @@ pub(crate) fn folder(config: &Config) -> PathBuf {
     let name = str::from_utf8(config.process.dir.as_bytes());
     PathBuf::from(name.unwrap_or("."))
 }
+
+/// The path of the directive `appenddirname`.
+pub(super) fn aof_folder(config: &Config) -> PathBuf {
+    folder(config).join(config.persistence.appenddirname.to_text())
+}

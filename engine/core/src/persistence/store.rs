@@ -1,6 +1,7 @@
 //! An open persistence backend with its entry, and what the engine does if there is no backend or it lacks an ability.
 
 use super::backend::{base_format, entry_after};
+use super::copies::{MARK_FIELD, Mark};
 use super::state::settings;
 use dovetail_base::Now;
 use dovetail_config::Config;
@@ -135,6 +136,11 @@ impl Store {
         self.log().is_some_and(|log| log.has_found_own_files())
     }
 
+    pub(super) fn discard_ignored(&mut self) -> PersistResult<()> {
+        let backend = self.backend().ok_or(PersistError::NoPersistence)?;
+        backend.discard_ignored()
+    }
+
     /// Puts the backend to use, for all changes from `offset` on. If it begins with an empty base file, that file has `seed`.
     pub(super) fn begin(
         &mut self,
@@ -144,7 +150,9 @@ impl Store {
         seed: Option<u64>,
     ) -> PersistResult<()> {
         if let Some(log) = self.log() {
-            log.begin(offset, start, &rdb::empty_snapshot(now, seed))?;
+            let mark = Mark::of_empty_base(now).to_string();
+            let base = rdb::empty_snapshot(now, (MARK_FIELD, &mark), seed);
+            log.begin(offset, start, &base)?;
         }
 
         // While the server runs, a temporary file may belong to its own child.

@@ -44,6 +44,17 @@ pub(crate) fn read_text_if_present(disk: &mut dyn Disk, path: &Path) -> DiskResu
     }
 }
 
+/// The length of a file. `None` if there is no such file.
+///
+/// # Errors
+/// Any other error of the disk.
+pub(super) fn len_if_present(disk: &mut dyn Disk, path: &Path) -> DiskResult<Option<u64>> {
+    match with_file(disk, path, Open::Read, |disk, file| disk.len(file)) {
+        Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(None),
+        len => len.map(Some),
+    }
+}
+
 /// Appends all of `text` to an open file, without a sync.
 ///
 /// # Errors

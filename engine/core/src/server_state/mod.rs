@@ -150,7 +150,7 @@ impl ServerState {
             options.identity.pid,
         )
         .map_err(StartError::Persistence)?;
-        persistence.await_aof_lock(&mut *host, &config)?;
+        persistence.await_files(&mut *host, keyspace.limits(&config.encodings), &mut config)?;
         if let Some(store) = options.cold {
             attach_cold_store(store, &mut keyspace, &mut persistence, &config, rng.bits())?;
         }

@@ -96,10 +96,10 @@ impl TestEngine {
         self.frozen_start = Some(unix_ms.saturating_mul(1000));
     }
 
-    /// The configuration at startup.
+    /// The present configuration.
     #[must_use]
-    pub const fn initial_config(&self) -> &Config {
-        &self.config
+    pub fn config(&self) -> &Config {
+        (self.engine.as_ref()).map_or(&self.config, |engine| engine.config())
     }
 
     /// See [`Engine::needs_login`].

@@ -472,9 +472,10 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// Builds an RDB file without keys, for use as the base file of the append-only log. `seed` goes into [`SEED_FIELD`].
+/// Builds an RDB file without keys, for use as the base file of the append-only log. `field` is the name and the value of a
+/// further aux field, and `seed` goes into [`SEED_FIELD`].
 #[must_use]
-pub fn empty_snapshot(now: Now, seed: Option<u64>) -> Vec<u8> {
+pub fn empty_snapshot(now: Now, field: (&str, &str), seed: Option<u64>) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(Compression::Off));
     let Ok(()) = writer.begin();
     let bits = usize::BITS.to_string();
@@ -483,6 +484,7 @@ pub fn empty_snapshot(now: Now, seed: Option<u64>) -> Vec<u8> {
         ("redis-ver", REDIS_VERSION),
         ("redis-bits", &bits),
         ("ctime", &created),
+        field,
         ("aof-base", "1"),
     ] {
         let Ok(()) = writer.aux(name.as_bytes(), value.as_bytes());

@@ -30,6 +30,8 @@ pub enum PersistError {
     TornWrite(PathBuf, Range<u64>),
     /// Another server uses the AOF in this directory.
     InUse(PathBuf),
+    /// Another server writes the snapshot at this path.
+    SnapshotInUse(PathBuf),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
     /// The backend was asked for a base file, but has no AOF.
@@ -52,7 +54,7 @@ impl PersistError {
             | Self::DamagedWrite(..)
             | Self::TornWrite(..)
             | Self::Changed(_) => ErrorKind::Damaged,
-            Self::InUse(_) => ErrorKind::Locked,
+            Self::InUse(_) | Self::SnapshotInUse(_) => ErrorKind::Locked,
             Self::LaterFooter(..) | Self::NoLog | Self::NoPersistence => ErrorKind::Unsupported,
         }
     }
@@ -118,8 +120,13 @@ impl fmt::Display for PersistError {
             ),
             Self::InUse(folder) => write!(
                 out,
-                "the AOF in {} is in use by another server. Stop that server, or give this one its own dir or appendfilename",
+                "the AOF in {} is in use by another server. Stop that server, or give this one its own --dir or --appendfilename",
                 folder.display()
+            ),
+            Self::SnapshotInUse(path) => write!(
+                out,
+                "the snapshot {} is in use by another server. Stop that server, or give this one its own --dir or --dbfilename",
+                path.display()
             ),
             Self::Changed(path) => {
                 write!(out, "{} has changed since it was loaded", path.display())

@@ -83,3 +83,9 @@ pub enum Format {
 pub fn unfinished_stem(dbfilename: &str) -> &str {
     &dbfilename[..dbfilename.floor_char_boundary(STEM_BYTES_MAX)]
 }
+
+/// The `appenddirname` of a server with this `dbfilename` that cannot have the standard one.
+#[must_use]
+pub fn own_aof_folder(dbfilename: &str) -> String {
+    format!("{}.appendonlydir", unfinished_stem(dbfilename))
+}

@@ -76,8 +76,7 @@ fn a_rewrite_keeps_writes_made_during_it(setup: &Setup) -> Result<()> {
         let kinds: Vec<&str> = lines.iter().map(|line| line.2.as_str()).collect();
         ensure!(kinds == ["b", "i"] && lines[0].1 == 2, "{lines:?}");
         until("replaced files are removed", || {
-            let left = fs::read_dir(aof_folder(server.dir()))?.count();
-            Ok((left == 3).then_some(()))
+            Ok((count_aof_files(server.dir())? == 3).then_some(()))
         })?;
         let suffix = if preamble == "yes" { ".rdb" } else { ".aof" };
         ensure!(lines[0].0.ends_with(suffix), "{lines:?}");
@@ -383,6 +382,19 @@ fn a_persisted_field_survives_a_restart_after_its_old_expiry_time(setup: &Setup)
 }
 
 /// With `aof-disable-auto-gc` a backup can copy the folder in peace. Later the files must go.
+/// The number of files in the AOF's directory, apart from the record of its server and the lock.
+fn count_aof_files(dir: &std::path::Path) -> Result<usize> {
+    let mut count = 0;
+    for entry in fs::read_dir(aof_folder(dir))? {
+        let path = entry?.path();
+        count += usize::from(
+            path.extension()
+                .is_none_or(|it| it != "owner" && it != "lock"),
+        );
+    }
+    Ok(count)
+}
+
 fn replaced_files_are_listed_until_they_may_be_removed(setup: &Setup) -> Result<()> {
     let launch = logging(setup).option("aof-disable-auto-gc", "yes");
     let server = launch.start()?;
@@ -411,8 +423,7 @@ fn replaced_files_are_listed_until_they_may_be_removed(setup: &Setup) -> Result<
         Ok((kinds(server.dir())? == "bi").then_some(()))
     })?;
     until("replaced files are removed", || {
-        let left = fs::read_dir(aof_folder(server.dir()))?.count();
-        Ok((left == 3).then_some(()))
+        Ok((count_aof_files(server.dir())? == 3).then_some(()))
     })?;
     let server = start_in_dir(&launch, stop(server)?)?;
     server.client()?.expect("GET a", "$1\r\n2\r\n")

@@ -1,11 +1,16 @@
-//! Two servers in one folder: only one of them has an AOF at a time.
+//! Two servers in one folder: only one of them has an AOF or a snapshot at a time.
+
+use std::fs::{self, File, TryLockError};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{await_child, await_no_child, refused, send_signal, stop};
+use dovetail_tests::durable::{
+    aof_folder, await_child, await_no_child, refused, send_signal, start_in_dir, stop,
+};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::{Launch, Server, Setup, one_poller};
 
-use super::logging;
+use super::{logging, unconfigured};
 
 const OK: &str = "+OK\r\n";
 const IN_USE: &str = "in use by another server";
@@ -78,7 +83,68 @@ fn the_child_of_a_killed_server_does_not_hold_the_lock(setup: &Setup) -> Result<
     second.client()?.expect("GET a", "$1\r\n1\r\n")
 }
 
+fn saving(setup: &Setup) -> Launch {
+    setup.launch().option("save", "3600 1")
+}
+
+fn a_second_server_waits_for_the_last_snapshot_of_the_first(setup: &Setup) -> Result<()> {
+    let mut first = saving(setup).start()?;
+    let launch = beside(&first, saving(setup));
+    let mut second = launch.spawn_in(TempDir::new()?, free_port()?)?;
+    second.wait_log("its own directory with --dir")?;
+
+    first.client()?.expect("SET late 1", OK)?;
+    first.signal("TERM")?;
+    first.wait_exit()?;
+    second.wait_ready()?;
+    second.client()?.expect("GET late", "$1\r\n1\r\n")
+}
+
+fn a_server_without_save_points_shares_a_folder_but_not_the_snapshot(setup: &Setup) -> Result<()> {
+    let first = unconfigured(setup).start()?;
+    first.client()?.expect("SET a 1", OK)?;
+    let second = beside(&first, setup.launch()).start()?;
+    let mut client = second.client()?;
+
+    ensure!(client.say("SAVE")?.is_error());
+    let reply = client.call(&["CONFIG", "SET", "save", "60 1"])?.text();
+    ensure!(reply.contains(IN_USE), "{reply}");
+    ensure!(!first.dir().join("dump.rdb").exists());
+
+    client.expect("CONFIG SET dbfilename other.rdb", OK)?;
+    client.expect("SAVE", OK)
+}
+
+/// Network file systems pass the locks of files on to other machines, but not those of directories.
+fn the_locks_are_on_files_too_which_no_copy_shares(setup: &Setup) -> Result<()> {
+    let first = unconfigured(setup).start()?;
+    for folder in [first.dir().to_owned(), aof_folder(first.dir())] {
+        let mut locked = 0;
+        for entry in fs::read_dir(folder)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|it| it == "lock") {
+                let attempt = File::open(path)?.try_lock();
+                locked += usize::from(matches!(attempt, Err(TryLockError::WouldBlock)));
+            }
+        }
+        ensure!(locked == 1);
+    }
+
+    let clone = TempDir::new()?;
+    let mut command = Command::new("cp");
+    command
+        .arg("-al")
+        .arg(first.dir().join("."))
+        .arg(clone.path());
+    ensure!(command.status()?.success());
+    let impatient = unconfigured(setup).option("aof-lock-wait", "0");
+    start_in_dir(&impatient, clone).map(drop)
+}
+
 one_poller!(
+    a_second_server_waits_for_the_last_snapshot_of_the_first,
+    a_server_without_save_points_shares_a_folder_but_not_the_snapshot,
+    the_locks_are_on_files_too_which_no_copy_shares,
     a_second_server_waits_for_the_first_and_gets_all_its_writes,
     a_second_server_refuses_when_its_time_is_over_or_a_signal_arrives,
     servers_with_different_file_names_share_a_folder,

@@ -288,27 +288,20 @@ fn an_ignored_snapshot_is_mentioned_in_the_log_output(setup: &Setup) -> Result<(
     Ok(())
 }
 
-/// With `appendonly no` and both a snapshot and a log, the server loads the snapshot and mentions the log.
+/// With `appendonly no` and both a snapshot and a log, the server loads the snapshot and mentions the log. Without a
+/// snapshot, it does not start.
 fn an_ignored_append_only_log_is_mentioned_in_the_log_output(setup: &Setup) -> Result<()> {
-    let mut findings = Findings::default();
-    for (name, with_snapshot) in [("and a snapshot", true), ("and no snapshot", false)] {
-        let dir = Folder::new(LONE)
-            .file(INCR, records(&["SET log 1"]))
-            .make()?;
-        let mut expected = strings(&[]);
-        if with_snapshot {
-            fs::write(dir.path().join("dump.rdb"), snapshot()?)?;
-            expected = strings(&[("a", "1")]);
-        }
-        let server = start_in_dir(&setup.launch().option("appendonly", "no"), dir)?;
-        let held = contents(&mut server.client()?)?;
-        findings.row(name, ensure_same(&expected, &held));
-        if !with_snapshot && !server.log().contains("appendonlydir") {
-            let text = tail(&server.log());
-            findings.row(name, Err(anyhow::anyhow!("it isn't mentioned:\n{text}")));
-        }
-    }
-    findings.verdict()
+    let launch = setup.launch().option("appendonly", "no");
+    let folder = Folder::new(LONE).file(INCR, records(&["SET log 1"]));
+    refuses(&launch, folder.make()?, &["the only copy", "appendonlydir"])?;
+
+    let dir = folder.make()?;
+    fs::write(dir.path().join("dump.rdb"), snapshot()?)?;
+    let server = start_in_dir(&launch, dir)?;
+    ensure_same(&strings(&[("a", "1")]), &contents(&mut server.client()?)?)?;
+    let log = server.log();
+    ensure!(log.contains("appendonlydir is ignored"), "{}", tail(&log));
+    Ok(())
 }
 
 fn an_empty_folder_is_an_empty_dataset(setup: &Setup) -> Result<()> {

@@ -1,7 +1,9 @@
 //! Starts in unusual folders, as accidents, other servers and operators leave them: the server must load the
 //! right data, or refuse with the reason.
 
+mod crossed;
 mod damage;
+mod default_aof;
 mod file_types;
 mod locking;
 mod manifests;
@@ -31,6 +33,8 @@ const INCR: &str = "appendonly.aof.1.incr.aof";
 const BASE: &str = "appendonly.aof.1.base.aof";
 /// The name of a base that is a snapshot.
 const SNAPSHOT: &str = "appendonly.aof.1.base.rdb";
+/// The name of the record of the AOF's server and its last snapshot.
+const RECORD: &str = "appendonly.aof.owner";
 
 /// A manifest with one increment.
 const LONE: &str = "file appendonly.aof.1.incr.aof seq 1 type i\n";
@@ -40,6 +44,10 @@ const PAIR: &str = "file appendonly.aof.1.base.aof seq 1 type b\n\
 /// A manifest with a snapshot and an increment.
 const HYBRID: &str = "file appendonly.aof.1.base.rdb seq 1 type b\n\
                       file appendonly.aof.1.incr.aof seq 1 type i\n";
+
+/// A snapshot of Redis 7.0 in which `a` is `redis`. It has no checksum.
+const OF_REDIS: &[u8] =
+    b"REDIS0010\xfa\x09redis-ver\x067.0.15\xfe\x00\x00\x01a\x05redis\xff\0\0\0\0\0\0\0\0";
 
 /// The files of a folder before the start.
 #[derive(Default)]
@@ -79,6 +87,11 @@ impl<'a> Folder<'a> {
 
 fn logging(setup: &Setup) -> Launch {
     setup.launch().option("appendonly", "yes")
+}
+
+/// A server whose configuration says nothing about persistence.
+fn unconfigured(setup: &Setup) -> Launch {
+    Launch::bare(&setup.program).option("bind", "127.0.0.1")
 }
 
 /// Checks that the server loads this dataset, that writes work, and that everything is there after a restart.

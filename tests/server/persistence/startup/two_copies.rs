@@ -6,13 +6,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_no_child, copy_with, last_increment, refused, start_in_dir, stop, with_plain_files,
+    aof_folder, await_no_child, copy_with, last_increment, refused, start_in_dir, stop,
+    with_plain_files,
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Launch, Setup, one_poller};
 
-use super::{listing, loads, logging, refuses};
+use super::{OF_REDIS, RECORD, listing, loads, logging, refuses};
 
 const OFF: &str = "CONFIG SET appendonly no";
 const ON: &str = "CONFIG SET appendonly yes";
@@ -22,7 +23,7 @@ const REWRITE: &str = "BGREWRITEAOF";
 const NO_PREAMBLE: &str = "CONFIG SET aof-use-rdb-preamble no";
 
 /// Starts a server in `dir`, runs the commands one by one, and kills it.
-fn run_in(launch: &Launch, dir: TempDir, commands: &[&str]) -> Result<TempDir> {
+pub(super) fn run_in(launch: &Launch, dir: TempDir, commands: &[&str]) -> Result<TempDir> {
     let mut server = start_in_dir(launch, dir)?;
     let mut client = server.client()?;
     for command in commands {
@@ -34,12 +35,12 @@ fn run_in(launch: &Launch, dir: TempDir, commands: &[&str]) -> Result<TempDir> {
     Ok(server.into_dir())
 }
 
-fn run(launch: &Launch, commands: &[&str]) -> Result<TempDir> {
+pub(super) fn run(launch: &Launch, commands: &[&str]) -> Result<TempDir> {
     run_in(launch, TempDir::new()?, commands)
 }
 
 /// The copies that starts have kept under another name.
-fn kept(dir: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn kept(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir)? {
         paths.push(entry?.path());
@@ -153,11 +154,53 @@ fn a_snapshot_is_kept_if_the_aof_has_lost_its_end(setup: &Setup) -> Result<()> {
     ensure_snapshot_is_kept(setup, dir, "old")
 }
 
-fn the_snapshot_of_another_server_is_kept(setup: &Setup) -> Result<()> {
+fn the_snapshot_of_another_server_stops_the_start(setup: &Setup) -> Result<()> {
+    for (choice, value) in [("To load it", "new"), ("give up", "old")] {
+        // Both AOFs probably begin in the same second.
+        let other = run(&logging(setup), &[NEW, "SAVE"])?;
+        let dir = run(&logging(setup), &[OLD])?;
+        fs::rename(other.path().join("dump.rdb"), dir.path().join("dump.rdb"))?;
+        let dir = choose(&logging(setup), dir, choice)?;
+        loads(&logging(setup), dir, &[("a", value)])?;
+    }
+    Ok(())
+}
+
+fn without_a_record_a_foreign_snapshot_is_kept(setup: &Setup) -> Result<()> {
     let other = run(&setup.launch(), &[NEW, "SAVE"])?;
-    let dir = run(&logging(setup), &[OLD])?;
-    fs::rename(other.path().join("dump.rdb"), dir.path().join("dump.rdb"))?;
-    ensure_snapshot_is_kept(setup, dir, "old")
+    for snapshot in [&fs::read(other.path().join("dump.rdb"))?, OF_REDIS] {
+        let dir = run(&logging(setup).option("aof-checksum", "yes"), &[OLD])?;
+        fs::remove_file(aof_folder(dir.path()).join(RECORD))?;
+        fs::write(dir.path().join("dump.rdb"), snapshot)?;
+        ensure_snapshot_is_kept(setup, dir, "old")?;
+    }
+    Ok(())
+}
+
+fn a_crash_between_a_save_and_its_record_is_no_restore(setup: &Setup) -> Result<()> {
+    let dir = run(&logging(setup), &[OLD, "SAVE"])?;
+    let path = aof_folder(dir.path()).join(RECORD);
+    let record = fs::read(&path)?;
+    let dir = run_in(&logging(setup), dir, &["SET a newer", "SAVE", NEW])?;
+    fs::write(path, record)?;
+    loads(&logging(setup), dir, &[("a", "new")]).map(drop)
+}
+
+/// A folder with an AOF in which `a` is `old`, and a snapshot that cannot be compared with it.
+fn with_unrelated_copies(setup: &Setup, commands: &[&str]) -> Result<TempDir> {
+    let dir = run(&logging(setup), commands)?;
+    fs::remove_file(aof_folder(dir.path()).join(RECORD))?;
+    fs::write(dir.path().join("dump.rdb"), OF_REDIS)?;
+    Ok(dir)
+}
+
+fn an_aof_that_a_server_has_ignored_before_stops_no_start(setup: &Setup) -> Result<()> {
+    let dir = run_in(&setup.launch(), with_unrelated_copies(setup, &[OLD])?, &[])?;
+    fs::remove_file(dir.path().join("dump.rdb"))?;
+    run_in(&setup.launch(), dir, &[])?;
+
+    let dir = run(&setup.launch(), &[OLD, REWRITE])?;
+    run_in(&setup.launch(), dir, &[]).map(drop)
 }
 
 fn the_snapshot_of_redis_is_kept_only_beside_an_empty_aof(setup: &Setup) -> Result<()> {
@@ -174,7 +217,7 @@ fn the_snapshot_of_redis_is_kept_only_beside_an_empty_aof(setup: &Setup) -> Resu
 }
 
 fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
-    let dir = run(&logging(setup), &[OLD])?;
+    let dir = with_unrelated_copies(setup, &[OLD])?;
     let dir = run_in(&setup.launch(), dir, &[ON, NEW])?;
 
     let folder = kept(dir.path())?.pop().context("the kept AOF")?;
@@ -184,7 +227,7 @@ fn an_ignored_aof_outlives_the_next_one(setup: &Setup) -> Result<()> {
 }
 
 fn the_rest_of_an_incomplete_aof_is_kept(setup: &Setup) -> Result<()> {
-    let dir = run(&logging(setup), &[OLD, REWRITE])?;
+    let dir = with_unrelated_copies(setup, &[OLD, REWRITE])?;
     let increment = last_increment(dir.path())?;
     fs::remove_file(&increment)?;
     let dir = run_in(&setup.launch(), dir, &[ON, NEW])?;
@@ -197,7 +240,7 @@ fn the_rest_of_an_incomplete_aof_is_kept(setup: &Setup) -> Result<()> {
 }
 
 fn a_copy_that_cannot_be_kept_prevents_the_start(setup: &Setup) -> Result<()> {
-    let dir = run(&logging(setup), &[OLD])?;
+    let dir = with_unrelated_copies(setup, &[OLD])?;
     let dir = run_in(&setup.launch(), dir, &[])?;
     let folder = kept(dir.path())?.pop().context("the kept AOF")?;
     fs::remove_dir_all(&folder)?;
@@ -217,7 +260,10 @@ one_poller!(
     ordinary_restarts_neither_refuse_nor_keep,
     writes_on_their_way_to_the_aof_do_not_count_as_newer,
     a_snapshot_is_kept_if_the_aof_has_lost_its_end,
-    the_snapshot_of_another_server_is_kept,
+    the_snapshot_of_another_server_stops_the_start,
+    without_a_record_a_foreign_snapshot_is_kept,
+    a_crash_between_a_save_and_its_record_is_no_restore,
+    an_aof_that_a_server_has_ignored_before_stops_no_start,
     #[ignore = "needs Redis 7.0"]
     the_snapshot_of_redis_is_kept_only_beside_an_empty_aof,
     an_ignored_aof_outlives_the_next_one,

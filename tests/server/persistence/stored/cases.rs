@@ -23,7 +23,7 @@ const ALL_COLD: &str = "appendfsync always, tiered-spill-all yes, tiered-min-val
     stream-node-max-entries 4, list-max-listpack-size 8, hash-max-listpack-entries 64";
 
 fn snapshot(format: &str, parts: &str, magic: &str) -> Result<Stored> {
-    let mut writer = Writer::start("", &format!("rdb-format {format}"))?;
+    let mut writer = Writer::start("", &format!("appendonly no, rdb-format {format}"))?;
     writer.write("", parts)?;
     writer.query("DBSIZE");
     writer.run("SAVE")?;

@@ -1,6 +1,7 @@
 //! The mark in the header of a snapshot or base file, which relates it to the other copy of the dataset.
 
 use dovetail_aof::FileChecksum;
+use dovetail_base::Now;
 use std::fmt;
 
 /// The name of the aux field. A base file of commands has an annotation that begins with this name and a space.
@@ -9,6 +10,16 @@ pub(in crate::persistence) const MARK_FIELD: &str = "other-copy";
 /// Identifies a snapshot or base file by its header. The writer knows it in advance, and files of Redis have one too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stamp(u64);
+
+impl Stamp {
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        Self(FileChecksum::of(bytes))
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().map(Self)
+    }
+}
 
 impl fmt::Display for Stamp {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,9 +38,7 @@ pub(super) struct Header {
 impl Header {
     pub(super) fn stamp(&self) -> Stamp {
         let mark = self.mark.map(|mark| mark.to_string()).unwrap_or_default();
-        let mut checksum = FileChecksum::default();
-        checksum.add(format!("{} {} {mark}", self.unix_secs, self.used_memory).as_bytes());
-        Stamp(checksum.value())
+        Stamp::of(format!("{} {} {mark}", self.unix_secs, self.used_memory).as_bytes())
     }
 }
 
@@ -70,9 +79,18 @@ pub(in crate::persistence) struct Mark {
 }
 
 impl Mark {
+    /// The mark of an AOF that begins empty. It names no snapshot, but gives each such AOF a stamp of its own.
+    pub(in crate::persistence) const fn of_empty_base(now: Now) -> Self {
+        Self {
+            stamp: Stamp(now.unix_us),
+            aof_bytes: 0,
+            lead: Lead::Unknown,
+        }
+    }
+
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let mut words = str::from_utf8(text).ok()?.split_ascii_whitespace();
-        let stamp = Stamp(u64::from_str_radix(words.next()?, 16).ok()?);
+        let stamp = Stamp::parse(words.next()?)?;
         let aof_bytes = words.next()?.parse().ok()?;
         let keyword = words.next()?;
         let lead = Lead::ALL

@@ -1,28 +1,38 @@
-//! Protects the copy of the dataset that a start ignores: the snapshot with `appendonly yes`, and otherwise the AOF.
+//! Decides which copy of the dataset a start loads, the snapshot or the AOF, and protects the one that it ignores.
 //!
-//! Shape: each snapshot and base file names the other copy in its header ([`mark`]). A start reads both headers ([`compare`]).
+//! Shape: each snapshot and base file names the other copy in its header ([`mark`]), and a [`record`] beside the AOF names its
+//! server and the last snapshot. A [`start`] finds its AOF ([`owner`]), reads these ([`compare`]), and makes its [`choice`]. If it
+//! stops, it gives [`advice`].
 //!
 //! Invariants (decision 0007):
-//! - A comparison refuses a start only if the contents of the files prove that the ignored copy has writes of its own. No times are compared.
+//! - A start stops only if the files prove that the ignored copy has writes of its own, or was put there from outside. No times
+//!   are compared.
 //! - Without proof either way, the ignored copy gets a second name before anything can replace it, or the start fails.
 //!   The exception is the snapshot that Redis or Valkey leave beside their AOF: they would ignore it too.
+//! - The default AOF is complete before the server takes a write.
 //! - Marking a file takes no call to the disk.
 
+mod advice;
+mod choice;
 mod compare;
 mod mark;
+mod owner;
+mod record;
+mod start;
 
+pub(super) use compare::Inspector;
 pub(super) use mark::{MARK_FIELD, Mark};
+pub(super) use start::{Tiering, begin_storing};
 
 use super::save::SaveContext;
-use super::state::{PersistenceState, folder};
+use super::state::PersistenceState;
 use super::write_dataset::SnapshotOptions;
-use compare::{Comparison, Inspector, Origin, OwnWrites, total_len};
+use compare::{OwnWrites, total_len};
 use dovetail_config::Config;
-use dovetail_dataset::keyspace::Db;
-use dovetail_dataset::value::restore::Limits;
-use dovetail_seam::log_event;
-use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile, shell_word};
+use dovetail_seam::persistence::{FileRole, Format, Save, SaveKind, StoredFile};
 use mark::{Header, Lead, Stamp};
+use record::Record;
+use start::Found;
 use std::path::Path;
 
 /// In the name under which an ignored copy is kept, this follows its own name.
@@ -38,16 +48,15 @@ pub(super) struct Copies {
     aof: Option<KnownCopy>,
     /// The base file that is being written.
     next_base: Option<KnownCopy>,
+    /// The record of the AOF, while that is on and complete.
+    record: Option<Record>,
 }
 
-#[derive(Debug)]
-struct Found {
-    comparison: Comparison,
-    snapshot: Option<Stamp>,
-    /// The suffix for the second name of the ignored copy, if it needs one.
-    kept_suffix: Option<String>,
-    /// The program that wrote the ignored copy, if that is a readable snapshot.
-    ignored_origin: Option<Origin>,
+impl Copies {
+    /// Notes that the snapshot belongs to another server, so that no resync has to replace it.
+    pub(super) const fn disown_snapshot(&mut self) {
+        self.snapshot = None;
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -76,56 +85,9 @@ impl KnownCopy {
 }
 
 impl PersistenceState {
-    /// Compares the files that are about to be `loaded` with those that the start ignores. Changes no file.
-    ///
-    /// # Errors
-    /// When the ignored copy has writes that the other one lacks.
-    pub(super) fn compare_copies(
-        &mut self,
-        loaded: &[StoredFile],
-        limits: Limits,
-        config: &Config,
-    ) -> Result<(), String> {
-        // A server must start beside files that it neither needs nor could load.
-        let ignored = self.store.find_ignored().unwrap_or_default();
-        let loads_aof = loaded
-            .first()
-            .is_some_and(|file| file.role != FileRole::Snapshot);
-        let (snapshot, aof) = if loads_aof {
-            (&*ignored, loaded)
-        } else {
-            (loaded, &*ignored)
-        };
-
-        let inspector = Inspector::new(self.disk(), limits, config);
-        let comparison = inspector
-            .compare(snapshot, aof)
-            .unwrap_or(Comparison::UNKNOWN);
-        let stamp_of = |files: &[StoredFile]| Some(inspector.header(files.first()?)?.stamp());
-        // The name depends on the contents, so that repeated starts keep a copy only once.
-        let tag = format!(
-            "{}-{}",
-            stamp_of(&ignored).unwrap_or_default(),
-            total_len(&ignored)
-        );
-
-        let own_writes = if loads_aof {
-            comparison.snapshot
-        } else {
-            comparison.aof
-        };
-        if own_writes == OwnWrites::Yes {
-            return Err(explain_choices(config, &tag));
-        }
-        let is_in_doubt = own_writes == OwnWrites::Maybe && total_len(&ignored) > 0;
-        let ignored_snapshot = ignored.first().filter(|_| loads_aof);
-        self.copies.found = Some(Found {
-            ignored_origin: ignored_snapshot.and_then(|file| inspector.origin(file)),
-            comparison,
-            snapshot: stamp_of(snapshot),
-            kept_suffix: is_in_doubt.then(|| format!("{IGNORED}{tag}")),
-        });
-        Ok(())
+    fn inspector(&self, context: &SaveContext<'_>) -> Inspector {
+        let limits = context.keyspace.limits(&context.config.encodings);
+        Inspector::new(self.disk(), limits, context.config)
     }
 
     /// After loading at the start: notes both copies for later marks.
@@ -136,61 +98,14 @@ impl PersistenceState {
 
         let changes = context.keyspace.change_count();
         let unless_behind = |other: OwnWrites| (other != OwnWrites::Yes).then_some(changes);
-        self.copies.snapshot = found.snapshot.map(|stamp| KnownCopy {
+        let comparison = found.survey.findings.comparison;
+        self.copies.snapshot = found.survey.snapshot_stamp.map(|stamp| KnownCopy {
             stamp,
             aof_bytes: 0,
-            changes: unless_behind(found.comparison.aof),
+            changes: unless_behind(comparison.aof),
         });
-        self.copies.aof = self.find_aof(unless_behind(found.comparison.snapshot), context);
-    }
-
-    /// After loading at the start, and before any file changes: gives the ignored copy a second name if it is in doubt.
-    ///
-    /// # Errors
-    /// When that fails, so that a later save could replace the only copy of some writes.
-    pub(super) fn keep_ignored(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
-        let Some(found) = &mut self.copies.found else {
-            return Ok(());
-        };
-        let is_worth_keeping = match found.ignored_origin {
-            // Beside an empty AOF, it is probably a backup that someone wants to restore.
-            Some(Origin::Other) => context.keyspace.iter().all(Db::is_empty),
-            Some(Origin::OtherWithoutData) => false,
-            Some(Origin::Dovetail) | None => true,
-        };
-        let Some(suffix) = found.kept_suffix.take().filter(|_| is_worth_keeping) else {
-            return Ok(());
-        };
-
-        let directives = &context.config.persistence;
-        let (name, directive, appendonly) = if self.keeps_aof() {
-            (&directives.dbfilename, "dbfilename", "yes")
-        } else {
-            (&directives.appenddirname, "appenddirname", "no")
-        };
-        let doubt = format!(
-            "{name} is ignored because appendonly is {appendonly}, and the server cannot tell whether it has \
-             writes that the loaded data lack"
-        );
-
-        if let Err(error) = self.store.keep_ignored(&suffix) {
-            return Err(format!(
-                "{doubt}. It cannot be kept under another name: {error}. Remove the cause, move {name} away, or set \
-                 {directive} to an unused name"
-            ));
-        }
-
-        let how_to_load = if self.keeps_aof() {
-            format!("move {} away", directives.appenddirname)
-        } else {
-            "set appendonly yes".to_owned()
-        };
-        let line = format!(
-            "{doubt}. It is kept as {name}{suffix}. Remove that if no data are missing. To load it instead, stop the \
-             server, put it in the place of {name}, and {how_to_load}"
-        );
-        context.log(log_event::LOAD_NOTE, &line);
-        Ok(())
+        self.copies.aof = self.find_aof(unless_behind(comparison.snapshot), context);
+        self.begin_record(context);
     }
 
     /// Whether a restart would load data: the configuration stores them, or there is a snapshot anyway.
@@ -220,13 +135,13 @@ impl PersistenceState {
             len: 0,
         };
 
-        let limits = context.keyspace.limits(&context.config.encodings);
-        let header = Inspector::new(self.disk(), limits, context.config).header(&file);
+        let header = self.inspector(context).header(&file);
         known.changes >= Some(changes) && header.is_some_and(|header| header.stamp() == known.stamp)
     }
 
     /// Notes where the AOF ends, after it was turned off.
     pub(super) fn note_stopped_aof(&mut self, context: &SaveContext<'_>) {
+        self.copies.record = None;
         self.copies.aof = self.find_aof(Some(context.keyspace.change_count()), context);
     }
 
@@ -245,10 +160,8 @@ impl PersistenceState {
         } else {
             self.store.find_ignored().ok()?
         };
-        let limits = context.keyspace.limits(&context.config.encodings);
-        let inspector = Inspector::new(self.disk(), limits, context.config);
         Some(KnownCopy {
-            stamp: inspector.header(files.first()?)?.stamp(),
+            stamp: self.inspector(context).header(files.first()?)?.stamp(),
             aof_bytes: total_len(&files),
             changes,
         })
@@ -307,30 +220,5 @@ impl PersistenceState {
                 Lead::Pending
             },
         })
-    }
-}
-
-/// Why the server does not start, with the command for each choice. `tag` makes the new names unique.
-fn explain_choices(config: &Config, tag: &str) -> String {
-    let snapshot = config.persistence.dbfilename.to_text();
-    let aof = config.persistence.appenddirname.to_text();
-    let move_aside = |name: &str| {
-        let path = shell_word(&folder(config).join(name));
-        format!("mv {path} {path}.old-{tag}")
-    };
-
-    if config.persistence.appendonly {
-        format!(
-            "{snapshot} has writes that the AOF lacks, but appendonly yes would ignore it, and the next save would \
-             replace it. To load it and set the AOF aside, run `{}`. To give up those writes, run `{}`",
-            move_aside(&aof),
-            move_aside(&snapshot)
-        )
-    } else {
-        format!(
-            "the AOF has writes that {snapshot} lacks, but appendonly no would ignore it. To start with the newer \
-             data, add `--appendonly yes`. To give up those writes, run `{}`",
-            move_aside(&aof)
-        )
     }
 }

@@ -5,6 +5,7 @@ use super::failures::expect_no_lost_writes;
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, flush_all, seconds};
 use crate::dispatch::update_recording;
+use crate::persistence::copies::begin_storing;
 use crate::persistence::save_context;
 use crate::persistence::state::AofMismatch;
 use crate::replication::StreamPosition;
@@ -19,7 +20,7 @@ use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{AofStart, FileRole};
+use dovetail_seam::persistence::FileRole;
 
 /// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
 pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> Option<Loaded> {
@@ -64,20 +65,13 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     }
 
     let position_in_aof = position_in_aof(server, &loading);
-    let begun = server.persistence.begin(
-        server.now,
-        server.propagation.end_offset(),
-        AofStart::Loaded(loading.end),
-        &server.keyspace,
-        &server.config,
-    );
-    if let Err(error) = begun {
+    if let Err(error) = begin_storing(server, loading.end) {
         fail_loading(&mut server.shutdown, &error.to_string());
         return None;
     }
     server
         .persistence
-        .check_aof_lock(&mut *server.host, &server.config);
+        .check_locks(&mut *server.host, &server.config);
     adopt_copies(server);
     if let Some(note) = loading.stream.closing_note()
         && server.persistence.keeps_aof()
