@@ -59,6 +59,7 @@ is_in_data_folder() {
 has_only_own_files() {
 	local entry path
 	while read -r -d '' entry; do
+		[[ $entry != "$1"/.dovetail-*.lock ]] || continue
 		for path in "${written[@]}" "${provided[@]}" "$1/lost+found"; do
 			[[ $entry != "$path" && $entry != "$path".* && $path != "$entry"/* && $entry != "$1"/temp-* ]] || continue 2
 		done

@@ -15,7 +15,7 @@ for way in fork slices; do
 	until ask INFO persistence | grep rdb_bgsave_in_progress:0; do sleep 0.1; done
 	ask INFO persistence | grep rdb_last_bgsave_status:ok
 done
-[ ! -e /var/lib/dovetail/appendonlydir ]
+[ -e /var/lib/dovetail/appendonlydir ]
 [ ! -e /var/lib/dovetail/history ]
 ask CONFIG SET metrics-port 9121
 ask CONFIG REWRITE
@@ -23,21 +23,21 @@ ask CONFIG REWRITE
 # The data and the settings survive a restart, and a crash.
 systemctl restart dovetail-server
 ask -s /run/dovetail/dovetail.sock GET greeting | grep hello
+ask SET unsaved kept
 killed=$(main_pid dovetail-server)
 kill -KILL "$killed"
 while [ "$(main_pid dovetail-server)" = "$killed" ]; do sleep 0.1; done
 wait_for_server
 ask GET greeting | grep hello
+ask GET unsaved | grep kept
 ask CONFIG GET metrics-port | grep 9121
 
-# The two commented lines turn the history on. Losing them, as with a replaced configuration file, loses no data.
-ask CONFIG SET appendonly yes
-until ls /var/lib/dovetail/appendonlydir/*.base.rdb && ask INFO persistence | grep aof_rewrite_in_progress:0; do sleep 0.1; done
-sed -i -E 's/^# (appendonly|history-retention) /\1 /' /etc/dovetail/dovetail.conf
+# The commented line turns the history on. Losing it, as with a replaced configuration file, loses no data.
+sed -i 's/^# history-retention /history-retention /' /etc/dovetail/dovetail.conf
 systemctl restart dovetail-server
 until ls /var/lib/dovetail/history/*.base.rdb; do sleep 0.1; done
 ask APPEND greeting again
-sed -i -E '/^(appendonly|history-retention) /d' /etc/dovetail/dovetail.conf
+sed -i '/^history-retention /d' /etc/dovetail/dovetail.conf
 systemctl restart dovetail-server
 ask GET greeting | grep helloagain
 
