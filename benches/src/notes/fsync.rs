@@ -18,8 +18,8 @@ pub(super) static LESSON: Lesson = Lesson {
     question: "The server has replied OK, and then the power fails. Is the write still there?",
     explanation: &[
         "A snapshot misses everything that was written after it. So Redis can also append every write command to a \
-         log, the **append-only file** (AOF), and replay it after a restart. The AOF is off by default, in Redis and \
-         in Dovetail: until you set `appendonly yes`, a crash loses every write since the last snapshot.",
+         log, the **append-only file** (AOF), and replay it after a restart. Dovetail keeps one by default. In \
+         Redis, a crash loses every write since the last snapshot until you set `appendonly yes`.",
         "But writing to a file only puts the data into the kernel's **page cache**, which is in memory. The data is \
          safe once the system call `fsync` has forced it to the disk, and that is slow. The setting `appendfsync` \
          chooses when to call it: before each reply (`always`), once a second (`everysec`), or never, which leaves the \
