@@ -567,6 +567,10 @@ impl NetworkHost for ServerHost {
         Ok(closed)
     }
 
+    fn turn_away_clients(&mut self, reply: &[u8]) {
+        self.listeners.borrow().turn_away_clients(reply);
+    }
+
     fn update_certificates(&mut self, config: &Config) -> Result<(), HostError> {
         self.tls.apply(&config.tls)
     }

@@ -255,6 +255,20 @@ impl Listeners {
         }
     }
 
+    /// Sends `reply` to each waiting client without TLS, and closes its connection.
+    pub(crate) fn turn_away_clients(&self, reply: &[u8]) {
+        let is_plain = |listener: &&Listener| listener.id.purpose == ListenerPurpose::Clients;
+        let tcp = self.tcp.iter().filter(is_plain).map(|it| &it.socket);
+
+        for listener in tcp.chain(self.unix.iter().map(|unix| &unix.socket)) {
+            while let Ok((client, _)) = socket::accept(listener.as_fd()) {
+                // An unread request would reset the connection. A client that has gone needs no reply.
+                let _request = socket::recv(client.as_fd(), &mut [0; 4096]);
+                let _sent = socket::send(client.as_fd(), reply);
+            }
+        }
+    }
+
     /// Changes the TCP listeners to those of `config`. Returns the ids of the listeners to close.
     ///
     /// Listeners that are still configured stay open, so their waiting clients are not disconnected. While

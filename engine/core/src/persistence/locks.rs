@@ -16,6 +16,10 @@ use dovetail_seam::persistence::{PersistError, PersistResult, Save, SaveKind};
 use std::path::PathBuf;
 
 const RETRY_AFTER_MS: u32 = 20;
+/// Clients wait for the lock too, for about as long as a restart takes. Then they learn the reason instead of timing out.
+const SILENT_WAIT_MS: u32 = 5000;
+const STILL_WAITING: &[u8] =
+    b"-ERR This server has not started, because another one uses its files. Its log says which\r\n";
 
 /// What a lock protects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,13 +110,16 @@ impl PersistenceState {
         );
         host.log(log_event::AOF_LOCK, &line);
 
-        for _ in 0..wait_ms.div_ceil(RETRY_AFTER_MS) {
+        for waited_ms in (0..wait_ms).step_by(RETRY_AFTER_MS as usize) {
             host.sleep(u64::from(RETRY_AFTER_MS) * 1000);
             if !host.take_signals().is_empty() {
                 return false;
             }
             if self.try_lock(lock, config) {
                 return true;
+            }
+            if waited_ms >= SILENT_WAIT_MS {
+                host.turn_away_clients(STILL_WAITING);
             }
         }
         false

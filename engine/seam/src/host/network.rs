@@ -139,6 +139,8 @@ pub trait NetworkHost {
     fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
         Err(HostError::no_process())
     }
+    /// Before the event loop runs: sends `reply` to the clients that wait for their connection to be accepted, and closes these.
+    fn turn_away_clients(&mut self, _reply: &[u8]) {}
     /// Reloads the certificates that `config` names, and uses them for new connections.
     ///
     /// # Errors

@@ -28,7 +28,7 @@ fn a_second_server_waits_for_the_first_and_gets_all_its_writes(setup: &Setup) ->
 
     first.client()?.expect("SET late 1", OK)?;
     let _dir = stop(first)?;
-    second.wait_ready()?;
+    second.wait_log("Ready to accept connections")?;
     second.client()?.expect("GET late", "$1\r\n1\r\n")
 }
 
@@ -47,6 +47,17 @@ fn a_second_server_refuses_when_its_time_is_over_or_a_signal_arrives(setup: &Set
     second.wait_log("Waiting up to")?;
     ensure!(send_signal(second.pid(), "TERM")?);
     ensure!(second.wait_exit()? != 0, "{}", second.log());
+    Ok(())
+}
+
+fn clients_learn_why_a_second_server_waits(setup: &Setup) -> Result<()> {
+    let first = logging(setup).start()?;
+    let launch = beside(&first, logging(setup)).option("aof-lock-wait", "3000000");
+    let mut second = launch.spawn_in(TempDir::new()?, free_port()?)?;
+    second.wait_log("Waiting up to")?;
+
+    let reply = second.client()?.read()?.text();
+    ensure!(reply.contains("another one uses its files"), "{reply}");
     Ok(())
 }
 
@@ -96,7 +107,7 @@ fn a_second_server_waits_for_the_last_snapshot_of_the_first(setup: &Setup) -> Re
     first.client()?.expect("SET late 1", OK)?;
     first.signal("TERM")?;
     first.wait_exit()?;
-    second.wait_ready()?;
+    second.wait_log("Ready to accept connections")?;
     second.client()?.expect("GET late", "$1\r\n1\r\n")
 }
 
@@ -147,6 +158,7 @@ one_poller!(
     the_locks_are_on_files_too_which_no_copy_shares,
     a_second_server_waits_for_the_first_and_gets_all_its_writes,
     a_second_server_refuses_when_its_time_is_over_or_a_signal_arrives,
+    clients_learn_why_a_second_server_waits,
     servers_with_different_file_names_share_a_folder,
     config_set_takes_and_releases_the_lock,
     the_child_of_a_killed_server_does_not_hold_the_lock,
