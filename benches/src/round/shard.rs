@@ -115,9 +115,9 @@ mod tests {
                 let owned = Vec::from_iter(
                     (1..=count).map(|number| Shard { number, count }.owns(&units, round)),
                 );
-                for unit in 0..units.len() {
+                for (unit, (name, _)) in units.iter().enumerate() {
                     let owners = Vec::from_iter((0..count).filter(|&shard| owned[shard][unit]));
-                    assert_eq!(owners.len(), 1);
+                    assert_eq!(owners.len(), 1, "{name}");
                     work[owners[0]] += 1;
                 }
             }
