@@ -142,6 +142,12 @@ pub trait Persistence: fmt::Debug {
     /// Removes the temporary files of earlier processes. The engine calls it after loading at the start, when no save runs.
     fn remove_leftovers(&mut self) {}
 
+    /// Whether this version of the server has begun or rewritten the log that was found at the start. A write that fails
+    /// while such a log loads stops the start.
+    fn has_found_own_files(&self) -> bool {
+        false
+    }
+
     /// The backend's AOF, which stores the changes between saves. A backend has one always or never.
     fn log(&mut self) -> Option<&mut dyn AppendLog> {
         None

@@ -146,6 +146,10 @@ impl Persistence for Log {
         rdb::remove_leftovers(&self.files, &self.settings);
     }
 
+    fn has_found_own_files(&self) -> bool {
+        self.has_loaded_own_files
+    }
+
     fn log(&mut self) -> Option<&mut dyn AppendLog> {
         Some(self)
     }
@@ -154,10 +158,6 @@ impl Persistence for Log {
 impl AppendLog for Log {
     fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
         Ok(self.files.cut(&part.path, len)?)
-    }
-
-    fn has_found_own_files(&self) -> bool {
-        self.has_loaded_own_files
     }
 
     fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()> {

@@ -133,7 +133,7 @@ impl Store {
 
     /// Whether this version has begun or rewritten the AOF that was found at the start.
     pub(super) fn has_found_own_aof(&mut self) -> bool {
-        self.log().is_some_and(|log| log.has_found_own_files())
+        self.backend().is_some_and(|it| it.has_found_own_files())
     }
 
     pub(super) fn discard_ignored(&mut self) -> PersistResult<()> {

@@ -66,12 +66,6 @@ pub trait AppendLog {
     /// Those of the disk.
     fn truncate_file(&mut self, file: &StoredFile, len: u64) -> PersistResult<()>;
 
-    /// Whether this version of the server has begun or rewritten the log that was found at the start. A write that fails
-    /// while such a log loads stops the start.
-    fn has_found_own_files(&self) -> bool {
-        false
-    }
-
     /// Starts to store all changes from `offset` on. The engine calls it once. `empty_snapshot` is an RDB file without keys,
     /// for a log that needs a first base file.
     ///

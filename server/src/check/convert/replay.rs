@@ -123,8 +123,11 @@ fn first_file(log: &Path) -> Option<PathBuf> {
     let Some(manifest) = manifest_at(log).ok()? else {
         return Some(log.to_owned());
     };
-    let listed = Manifest::parse(&read_manifest(&manifest).ok()?).ok()?;
-    Some(manifest.with_file_name(listed.base?.name))
+    Some(manifest.with_file_name(parse_manifest(&manifest)?.base?.name))
+}
+
+fn parse_manifest(path: &Path) -> Option<Manifest> {
+    Manifest::parse(&read_manifest(path).ok()?).ok()
 }
 
 /// Loads the next part of the AOF. Returns whether all is loaded, or why a server refuses the AOF.
@@ -216,6 +219,12 @@ impl Persistence for ReadOnlyLog {
         }
         let notes = Vec::new();
         Ok(StoredFiles { files, notes })
+    }
+
+    fn has_found_own_files(&self) -> bool {
+        let manifest = manifest_at(Path::new(&self.settings.log)).ok().flatten();
+        let listed = manifest.and_then(|path| parse_manifest(&path));
+        listed.is_some_and(|listed| listed.is_own)
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
