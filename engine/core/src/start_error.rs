@@ -26,7 +26,7 @@ pub enum StartError {
     Password(PasswordConflict),
     /// The value types of the modules do not fit together.
     Modules(ModuleTypesError),
-    /// The directives contradict the persistence backend.
+    /// The directives contradict the persistence backend, or do not say which AOF to load.
     Persistence(String),
     /// Another server uses the AOF in this directory.
     AofInUse(PathBuf),

@@ -67,7 +67,7 @@ impl PersistenceState {
     /// its AOF. A server keeps its locks while it saves for its shutdown, and while the kernel frees its memory.
     ///
     /// # Errors
-    /// If the time is over, or a signal asks this server to stop.
+    /// If the time is over, a signal asks this server to stop, or the owner of the AOF is in doubt.
     pub(crate) fn await_files(
         &mut self,
         host: &mut dyn Host,
@@ -77,7 +77,8 @@ impl PersistenceState {
         if self.locks_snapshot_early(config) && !self.await_lock(Lock::Snapshot, host, config) {
             return Err(StartError::SnapshotInUse(snapshot_path(config)));
         }
-        self.choose_aof_folder(host, limits, config);
+        self.choose_aof_folder(host, limits, config)
+            .map_err(StartError::Persistence)?;
         if self.keeps_aof() && !self.await_lock(Lock::Aof, host, config) {
             return Err(StartError::AofInUse(aof_folder(config)));
         }

@@ -9,7 +9,7 @@ use dovetail_tests::process::TempDir;
 use dovetail_tests::{Launch, Setup, one_poller};
 
 use super::two_copies::{kept, run, run_in};
-use super::{OF_REDIS, loads, logging, refuses, unconfigured};
+use super::{OF_REDIS, RECORD, loads, logging, refuses, unconfigured};
 
 const OK: &str = "+OK\r\n";
 
@@ -147,6 +147,34 @@ fn a_named_aof_is_found_with_other_settings(setup: &Setup) -> Result<()> {
     refuses(&named.option("save", ""), dir, &["the only copy"]).map(drop)
 }
 
+fn no_server_starts_empty_beside_an_aof_that_may_be_its_own(setup: &Setup) -> Result<()> {
+    for (dbfilename, moved_to) in [("dump.rdb", "dump-old.rdb"), ("b.rdb", "dump.old")] {
+        // As after the restore of a hot backup, there is no record.
+        let restored = || {
+            let dir = run(&unconfigured(setup), &["SET a 1", "SAVE", "SET a 2"])?;
+            fs::remove_file(aof_folder(dir.path()).join(RECORD))?;
+            fs::rename(dir.path().join("dump.rdb"), dir.path().join(moved_to))?;
+            anyhow::Ok(dir)
+        };
+        let launch = unconfigured(setup).option("dbfilename", dbfilename);
+        let own = format!("{dbfilename}.appendonlydir");
+
+        for (folder, data) in [("appendonlydir", &[("a", "2")][..]), (&own, &[])] {
+            refuses(
+                &launch,
+                restored()?,
+                &[&format!("`--appenddirname {folder}`")],
+            )?;
+            loads(
+                &launch.clone().option("appenddirname", folder),
+                restored()?,
+                data,
+            )?;
+        }
+    }
+    Ok(())
+}
+
 fn dir_changes_only_while_the_aof_is_off(setup: &Setup) -> Result<()> {
     let launch = unconfigured(setup).option("enable-protected-configs", "yes");
     let (mut server, target) = (launch.start()?, TempDir::new()?);
@@ -191,6 +219,7 @@ one_poller!(
     a_server_that_cannot_create_it_goes_on_with_snapshots,
     servers_with_different_snapshots_have_different_aofs,
     a_named_aof_is_found_with_other_settings,
+    no_server_starts_empty_beside_an_aof_that_may_be_its_own,
     dir_changes_only_while_the_aof_is_off,
     #[ignore = "needs Redis 7.0"]
     redis_can_run_with_the_files_in_between,

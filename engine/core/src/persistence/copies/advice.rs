@@ -51,7 +51,8 @@ impl PersistenceState {
             format!("the AOF has writes that {name} lacks, but appendonly no would ignore it")
         };
         format!(
-            "{problem}. To start with the data of the AOF, {load_aof}. To give up its writes, run `{move_aof}`"
+            "{problem}. To start with the data of the AOF, {load_aof}. To give up its writes, run `{move_aof}`. If it belongs \
+             to another server, start that first, or give this one its own directory with --dir"
         )
     }
 

@@ -8,7 +8,8 @@ use dovetail_config::{Config, Persistence};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::host::Host;
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{StoredFile, own_aof_folder};
+use dovetail_seam::persistence::{StoredFile, own_aof_folder, shell_word};
+use std::path::Path;
 
 /// Who has written the AOF in the standard directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ enum Owner {
     Other {
         is_default: bool,
     },
+    /// Either this server, which has no other data, or another one. The AOF has writes, and no record.
+    Disputed,
     /// There is an AOF, but nothing shows whose it is.
     Unknown,
     Nobody,
@@ -25,16 +28,19 @@ enum Owner {
 
 impl PersistenceState {
     /// Sets `appenddirname` to a name of this server's own, if it is not given and the standard one could belong to another server.
+    ///
+    /// # Errors
+    /// If the server would start empty beside an AOF that may be its own, such as a restored backup.
     pub(in crate::persistence) fn choose_aof_folder(
         &mut self,
         host: &mut dyn Host,
         limits: Limits,
         config: &mut Config,
-    ) {
+    ) -> Result<(), String> {
         let standard = Persistence::default();
         let names = &config.persistence;
         if !config.is_derived("appenddirname") || names.appenddirname != standard.appenddirname {
-            return;
+            return Ok(());
         }
 
         let own = own_aof_folder(&names.dbfilename.to_text());
@@ -47,6 +53,16 @@ impl PersistenceState {
             let owner = self.owner_of_aof(limits, config);
             let needs_own = match owner {
                 Owner::ThisServer => false,
+                Owner::Disputed => {
+                    return Err(format!(
+                        "Can't start: there is no snapshot {0}, and the AOF in {1} may belong to a server with another \
+                         dbfilename. To load that AOF, add `--appenddirname {1}`. To leave it alone and start empty, add \
+                         `--appenddirname {2}`",
+                        names.dbfilename,
+                        standard.appenddirname,
+                        shell_word(Path::new(&own))
+                    ));
+                }
                 // As in Redis, `appendonly yes` finds its AOF after `dbfilename` has changed.
                 Owner::Other { is_default: false } => is_default || !self.keeps_aof(),
                 Owner::Other { is_default: true } => true,
@@ -55,7 +71,7 @@ impl PersistenceState {
                 }
             };
             if !needs_own {
-                return;
+                return Ok(());
             }
 
             if owner != Owner::Nobody {
@@ -71,6 +87,7 @@ impl PersistenceState {
         config.persistence.appenddirname = own.as_str().into();
         config.set_derived("appenddirname", false);
         self.apply(config);
+        Ok(())
     }
 
     fn owner_of_aof(&self, limits: Limits, config: &Config) -> Owner {
@@ -93,14 +110,22 @@ impl PersistenceState {
         // Without a record, the AOF belongs to the snapshot whose writes it has. A backup of that snapshot may lie beside it.
         let files = self.disk.borrow_mut().file_names(&folder(config));
         let mut others = files.unwrap_or_default();
+        let has_snapshot = others.contains(&own);
         others.retain(|name| name.strip_suffix(".rdb").is_some() && !name.starts_with("temp-"));
-        let likely = [Persistence::default().dbfilename.to_text(), own.clone()];
+        let standard = Persistence::default().dbfilename.to_text();
 
         let inspector = Inspector::new(self.disk(), limits, config);
-        let mut names = likely.into_iter().chain(others);
+        let may_be_only_copy = !has_snapshot
+            && config.has_default_aof()
+            && inspector.writes_in(&aof) == OwnWrites::Yes;
+
+        let mut names = [standard.clone(), own.clone()].into_iter().chain(others);
         match names.find(|name| self.continues(&aof, name, &inspector, config)) {
             Some(name) if name == own => Owner::ThisServer,
+            // Any other snapshot may be a backup, or have been moved aside for a restore.
+            Some(name) if name != standard && may_be_only_copy => Owner::Disputed,
             Some(_) => Owner::Other { is_default: false },
+            None if own != standard && may_be_only_copy => Owner::Disputed,
             None => Owner::Unknown,
         }
     }
