@@ -209,8 +209,9 @@ fn a_client_that_keeps_replaced_values_in_memory_is_closed() {
 
 /// An engine of which clients may use 2 MB, in a process with room for a lone request of about `room` bytes. It has a list `l` of 3 MB.
 fn rig_with_room(room: u64) -> Rig {
-    const HELD: u64 = 10 << 20;
-    const RESERVE: u64 = 16 << 20;
+    const HELD: u64 = 60 << 20;
+    /// What a large request leaves free in a container of this size.
+    const RESERVE: u64 = 8 << 20;
 
     let mut options = EngineOptions::bare(FAMILIES, 1);
     options.config.limits.maxmemory_clients = MemoryOrPercent::Auto(2 << 20);
