@@ -8,6 +8,7 @@ use clap::{Args, Command, FromArgMatches as _, Subcommand};
 use crate::advise::AdviseArgs;
 use crate::advise::recorder::RecordArgs;
 use crate::compare::suite::BUILT_IN;
+use crate::measure::CoreSet;
 use crate::notes::NOTES;
 use crate::report::style::Style;
 use crate::server::Programs;
@@ -153,12 +154,12 @@ pub(crate) struct CompareArgs {
     /// Measure only these sections of the suite
     #[arg(long = "name", value_name = "NAME", value_delimiter = ',')]
     pub(crate) names: Vec<String>,
-    /// Pin the servers to this CPU core [default: set by the `cores` parameter]
-    #[arg(long, value_name = "CORE")]
-    pub(crate) cpu_server: Option<usize>,
-    /// Pin the load generator to this CPU core [default: set by the `cores` parameter]
-    #[arg(long, value_name = "CORE")]
-    pub(crate) cpu_client: Option<usize>,
+    /// Pin the servers to these CPU cores, such as 2 or 0,4-7 [default: idle ones, as the `cores` parameter says]
+    #[arg(long, value_name = "CORES")]
+    pub(crate) cpu_server: Option<CoreSet>,
+    /// Pin the load generator to these CPU cores [default: idle ones, as the `cores` parameter says]
+    #[arg(long, value_name = "CORES")]
+    pub(crate) cpu_client: Option<CoreSet>,
     /// Random seed
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
@@ -200,7 +201,7 @@ impl CompareArgs {
     /// Returns the given options for servers, cores and the directory, for a command that repeats the run.
     pub(crate) fn machine_options(&self) -> Vec<String> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        let core = |core: Option<usize>| core.map(|core| core.to_string());
+        let core = |core: Option<CoreSet>| core.map(|core| core.to_string());
         let mut options = vec![
             ("--server", path(&self.programs.server)),
             ("--cpu-server", core(self.cpu_server)),

@@ -32,7 +32,9 @@ use crate::record::{Notebook, Record, Run, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
 use crate::round::{Outline, Round, Work};
 use crate::server::variants::{self, SERVER};
-use crate::server::{Cores, Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored};
+use crate::server::{
+    Cores, Demand, Kind, NULL, Originals, Pinning, System, Testbed, ensure_all_restored, on_cores,
+};
 use crate::version;
 
 /// One benchmark with its parameters (an `Invocation`), and the state of its rounds.
@@ -393,12 +395,14 @@ impl Job {
         }
 
         let cores = CORES.all_in(&invocation.params).pop();
-        let given = Pinning {
-            server: args.cpu_server,
-            client: args.cpu_client,
+        let demand = Demand {
+            server: systems.iter().map(System::io_threads).max().unwrap_or(1),
+            client: 1,
+            observer: 0,
         };
+        let cores = cores.unwrap_or(Cores::Free);
         Ok(Self {
-            pinning: given.completed(cores.unwrap_or(Cores::Free))?,
+            pinning: Pinning::choose(args.cpu_server, args.cpu_client, cores, demand)?,
             invocation,
             systems,
             failed: Vec::new(),
@@ -506,9 +510,7 @@ impl Job {
         }
 
         let begin = Instant::now();
-        let mut ended = self
-            .pinning
-            .on_client_core(|| (benchmark.measure)(&mut round))?;
+        let mut ended = on_cores(self.pinning.client, || (benchmark.measure)(&mut round))?;
         if interrupt::has_arrived() {
             ended = Ok(());
         }

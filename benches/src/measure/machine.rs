@@ -8,6 +8,9 @@ use dovetail_backends::sys::process::{system_name, total_memory_bytes};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::{CPU_FOLDER, CoreSet};
+use crate::record::distinct;
+
 const LINUX: &str = "Linux";
 
 /// The hardware, the kernel, the commit and the time.
@@ -26,6 +29,13 @@ pub(crate) struct Machine {
     pub(crate) congestion_control: String,
     /// The setting of transparent huge pages.
     pub(crate) huge_pages: String,
+    /// The governors of the CPU frequency, and whether turbo and SMT are `on` or `off`. Each is empty unless the kernel shows it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) governor: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) turbo: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) smt: String,
     /// The load average of the last minute when the measurement began.
     pub(crate) load_average: f64,
     /// The version of Dovetail.
@@ -61,6 +71,9 @@ impl Machine {
             kernel: names.next().unwrap_or_default().to_owned(),
             congestion_control: read("/proc/sys/net/ipv4/tcp_congestion_control"),
             huge_pages: bracketed(&read("/sys/kernel/mm/transparent_hugepage/enabled")),
+            governor: governors(CPU_FOLDER),
+            turbo: turbo(CPU_FOLDER),
+            smt: on_or_off(&read(&format!("{CPU_FOLDER}/smt/active")), "1"),
             load_average: load_average.and_then(Result::ok).unwrap_or(0.0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: option_env!("DOVETAIL_BUILT_FROM").map(str::to_owned),
@@ -118,6 +131,30 @@ fn read(path: &str) -> String {
     text.trim().to_owned()
 }
 
+/// The different governors of the allowed cores.
+fn governors(folder: &str) -> String {
+    let cores = CoreSet::allowed().unwrap_or_default().iter();
+    let names = cores.map(|core| read(&format!("{folder}/cpu{core}/cpufreq/scaling_governor")));
+    distinct(names.filter(|name| !name.is_empty())).join(" and ")
+}
+
+fn turbo(folder: &str) -> String {
+    match read(&format!("{folder}/intel_pstate/no_turbo")).as_str() {
+        "" => on_or_off(&read(&format!("{folder}/cpufreq/boost")), "1"),
+        flag => on_or_off(flag, "0"),
+    }
+}
+
+/// The state of a switch of the kernel, which is on if its `flag` has the value `on`.
+fn on_or_off(flag: &str, on: &str) -> String {
+    match flag {
+        "" => "",
+        _ if flag == on => "on",
+        _ => "off",
+    }
+    .to_owned()
+}
+
 /// The word in brackets: `madvise` in `always [madvise] never`.
 fn bracketed(text: &str) -> String {
     text.split(['[', ']']).nth(1).unwrap_or_default().to_owned()
@@ -162,6 +199,28 @@ mod tests {
         assert_eq!(date(951_782_400), "2000-02-29");
         assert_eq!(date(1_798_761_599), "2026-12-31");
         assert_eq!(date(1_798_761_600), "2027-01-01");
+    }
+
+    #[test]
+    fn governor_and_turbo_are_read_where_the_kernel_shows_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().to_str().unwrap();
+        let write = |name: &str, text| {
+            let path = folder.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        assert_eq!(governors(root) + &turbo(root), "");
+
+        let core = CoreSet::allowed().unwrap().iter().next().unwrap();
+        write(
+            &format!("cpu{core}/cpufreq/scaling_governor"),
+            "powersave\n",
+        );
+        write("cpufreq/boost", "1\n");
+        assert_eq!([governors(root), turbo(root)], ["powersave", "on"]);
+        write("intel_pstate/no_turbo", "1\n");
+        assert_eq!(turbo(root), "off");
     }
 
     #[test]

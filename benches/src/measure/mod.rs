@@ -1,6 +1,7 @@
 //! Measurements: CPU time, memory, written bytes, system calls and latencies, and a description of
 //! the machine.
 
+mod cores;
 mod latency;
 mod machine;
 mod other_load;
@@ -10,9 +11,10 @@ mod recorder;
 mod stats;
 mod syscalls;
 
+pub(crate) use self::cores::{CPU_FOLDER, CoreSet};
 pub(crate) use self::latency::{Latencies, Percentiles};
 pub(crate) use self::machine::Machine;
-pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT};
+pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT, Watched};
 pub(crate) use self::paired::{EQUAL_RATIO, Ratio, Verdict, is_noise};
 pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
 pub(crate) use self::recorder::{Offer, Recorder};

@@ -99,8 +99,8 @@ fn add_lines(section: &mut Section) {
         let rounds = row.metrics.iter().map(|series| series.values.len()).max();
         let line = |(round, index): (u32, usize)| Line {
             round,
-            run: 0,
             other_load: loads.get(index).copied(),
+            ..Line::default()
         };
         row.lines = (0..).zip(0..rounds.unwrap_or(1)).map(line).collect();
     }
@@ -162,7 +162,8 @@ mod tests {
                 Line {
                     round: 1,
                     run: 0,
-                    other_load: Some(40.0)
+                    other_load: Some(40.0),
+                    ..Line::default()
                 }
             );
         }

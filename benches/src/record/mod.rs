@@ -105,7 +105,7 @@ pub(crate) struct Section {
     pub(crate) seconds: f64,
     /// The number of rounds: how often the measurement was made.
     pub(crate) runs: u32,
-    /// For each round, the percentage of the machine's CPU time that other programs used meanwhile.
+    /// For each round, the percentage of its cores that other programs used meanwhile.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) other_load: Vec<f64>,
     pub(crate) rows: Vec<Row>,
@@ -234,13 +234,13 @@ impl Section {
         add_new(&mut self.transcripts, other.transcripts);
     }
 
-    /// A warning if other programs used much of the machine during some rounds.
+    /// A warning if other programs used much of the run's cores during some rounds.
     pub(crate) fn load_warning(&self) -> Option<String> {
         let loads = self.other_load.iter().copied();
         let disturbed = Vec::from_iter(loads.filter(|&load| load > DISTURBING_PERCENT));
         let highest = disturbed.iter().copied().reduce(f64::max)?;
         Some(format!(
-            "Other programs disturbed {} of {} rounds, using up to {highest:.0} % of the machine's CPU time. Repeat the \
+            "Other programs disturbed {} of {} rounds, using up to {highest:.0} % of the cores in use. Repeat the \
              measurement on an idle machine before you rely on its timings.",
             disturbed.len(),
             self.other_load.len().max(self.runs as usize)

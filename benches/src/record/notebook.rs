@@ -275,7 +275,7 @@ impl Notebook {
         self.section().add_conditions(results);
     }
 
-    /// Notes how much of the machine other programs have used while this run measured these rounds.
+    /// Notes how much of its cores other programs have used while this run measured these rounds.
     pub(crate) fn note_load(&mut self, rounds: &Range<u32>, percent: Option<f64>) {
         let run = self.record.runs.len().saturating_sub(1);
         let section = self.section();

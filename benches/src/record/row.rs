@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::metric::{Metric, MetricKind, Scale, Unit};
 use super::over_time::OverTime;
 use super::{StoredHistogram, add_new, distinct};
-use crate::measure::{Percentiles, Recorder, Stats};
+use crate::measure::{CoreSet, Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
 use crate::report::INVALID;
 use crate::server::variants::SERVER;
@@ -87,9 +87,14 @@ pub(crate) struct Line {
     pub(crate) round: u32,
     /// The index of its run in [`super::Record::runs`].
     pub(crate) run: usize,
-    /// The percentage of the machine's CPU time that other programs used in that round.
+    /// The percentage of its cores that other programs used in that round.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) other_load: Option<f64>,
+    /// The cores to which the servers and the load generator were pinned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) server_cores: Option<CoreSet>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) client_cores: Option<CoreSet>,
 }
 
 /// What tells a row from all others, whatever the order in which its parameters were given.

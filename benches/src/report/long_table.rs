@@ -25,9 +25,9 @@ const MARKS: [&str; 10] = [
     "run", "round", "repeat_number", "valid", "invalid_because", "saturated", "generator_bound", "disturbed", "other_load_percent", "notes",
 ];
 #[rustfmt::skip]
-const ORIGIN: [&str; 12] = [
+const ORIGIN: [&str; 17] = [
     "server_version", "server_build", "optimized", "commit", "date", MACHINE, "cpu", "machine_cores", "machine_memory_bytes", "kernel",
-    "huge_pages", "congestion_control",
+    "huge_pages", "congestion_control", "governor", "turbo", "smt", "server_cores", "client_cores",
 ];
 
 /// Writes the table of all sections.
@@ -264,6 +264,11 @@ fn origin(
         machine.operating_system(),
         machine.huge_pages.clone(),
         machine.congestion_control.clone(),
+        machine.governor.clone(),
+        machine.turbo.clone(),
+        machine.smt.clone(),
+        optional(line.server_cores),
+        optional(line.client_cores),
     ]
 }
 

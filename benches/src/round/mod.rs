@@ -330,6 +330,7 @@ impl Round {
             self.work = Work::Measured;
         }
 
+        let pinning = self.testbed.pinning;
         let reasons = results.failures.iter_mut().flat_map(|row| &mut row.invalid);
         for remark in results.remarks.iter_mut().chain(reasons) {
             *remark = self
@@ -341,12 +342,15 @@ impl Round {
             if row.lines.is_empty() {
                 row.set_round(self.number);
             }
+            for line in &mut row.lines {
+                (line.server_cores, line.client_cores) = (pinning.server, pinning.client);
+            }
         }
         results.settings = self.testbed.settings();
         self.notebook.add(results);
 
-        let times = self.cpu_at_start.zip(CpuTimes::now());
-        let load = times.and_then(|(before, now)| now.other_percent_since(before));
+        let times = self.cpu_at_start.as_ref().zip(CpuTimes::now());
+        let load = times.and_then(|(before, now)| now.other_percent_since(before, pinning.watched));
         self.notebook.note_load(&self.numbers(), load);
         let section = self.notebook.section();
         section.runs = section.runs.max(1);

@@ -13,7 +13,7 @@ use dovetail_testkit::process::{LOG_FILE, TempDir};
 
 use super::systems::System;
 use crate::load::{Client, Endpoint, wait_until};
-use crate::measure::Process;
+use crate::measure::{CoreSet, Process};
 
 /// The time limits for a server's first PONG: if it starts empty, and if it has data to load.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,11 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts `system` and waits until it answers. An error message includes the end of the server's log.
-    pub(crate) fn start(system: &System, directory: TempDir, core: Option<usize>) -> Result<Self> {
+    pub(crate) fn start(
+        system: &System,
+        directory: TempDir,
+        core: Option<CoreSet>,
+    ) -> Result<Self> {
         Self::start_on(system.node(directory, core)?)
     }
 

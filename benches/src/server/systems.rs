@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::peers;
 use super::programs::launch;
 use super::remote::{Remote, Remotes};
+use crate::measure::CoreSet;
 use crate::null::THREADS;
 use crate::parameters::Scenario;
 use crate::plugins;
@@ -141,6 +142,15 @@ impl System {
         self.remote.is_none() && self.shards <= 1
     }
 
+    /// How many threads of a local server can be busy with clients at once.
+    pub(crate) fn io_threads(&self) -> usize {
+        let given = self.directives().remove("io-threads");
+        given
+            .and_then(|count| count.parse().ok())
+            .unwrap_or(1)
+            .max(1)
+    }
+
     /// Whether the system can start from a folder of files.
     pub(crate) fn takes_files(&self) -> bool {
         self.remote.is_none() && self.shards == 0 && !self.kind.is_null()
@@ -234,7 +244,7 @@ impl System {
     }
 
     /// A node for the system, on which no server runs yet.
-    pub(crate) fn node(&self, directory: TempDir, core: Option<usize>) -> Result<Node> {
+    pub(crate) fn node(&self, directory: TempDir, core: Option<CoreSet>) -> Result<Node> {
         self.ensure_killable()?;
         ensure!(!self.is_tls, "this benchmark cannot measure tls=yes");
 

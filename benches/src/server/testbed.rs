@@ -15,12 +15,13 @@ use dovetail_testkit::{Node, Replicated};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::pinning::Pinning;
 use super::process::Server;
-use super::programs::{Pinning, launch};
+use super::programs::launch;
 use super::replicas::NO_SYNC_DELAY;
 use super::systems::System;
 use crate::load::Client;
-use crate::measure::Process;
+use crate::measure::{CoreSet, Process};
 use crate::record::Settings;
 
 /// A server and its version, for the JSON record.
@@ -100,7 +101,7 @@ impl Testbed {
         &self,
         system: &System,
         directory: TempDir,
-        core: Option<usize>,
+        core: Option<CoreSet>,
     ) -> Result<Server> {
         let server = Server::start(system, directory, core)?;
         self.note(system, server.node())?;
