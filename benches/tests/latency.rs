@@ -50,7 +50,7 @@ fn ycsb_workloads_get_no_error_replies() {
 fn each_replay_starts_from_the_rdb_file() {
     let port = free_port().unwrap();
     let mut command = Command::new(PROGRAM);
-    command.args(["serve", "--port", &port.to_string()]);
+    command.args(["serve", "--port", &port.to_string(), "--save", ""]);
     let mut server = Server::spawn(command, TempDir::new().unwrap(), port).unwrap();
     server.wait_ready().unwrap();
     let mut client = server.client().unwrap();

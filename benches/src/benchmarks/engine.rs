@@ -58,7 +58,7 @@ fn leaves_data(trial: Trial<'_>) -> bool {
 }
 
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
-    let mut requests = experiment::load(trial)?.requests();
+    let mut requests = experiment::load(trial)?.requests(0);
     let mut chunks = vec![Vec::new(); REQUESTS / trial.get(PIPELINE)];
     let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
     let count = batches.sum::<u64>() as f64;

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use anyhow::Result;
 
 use crate::experiment::parameters::{
-    ARRIVALS, BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, KEYS, PIPELINE, RATE, SECONDS, SHARED, SPEED,
-    WORKLOAD, fitted, need,
+    ARRIVALS, BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, KEYS, OF_GENERATOR, PIPELINE, RATE, SECONDS,
+    SHARED, SPEED, WORKLOAD, fitted, need,
 };
 use crate::experiment::{Experiment, WARM_UP, measure_round};
 use crate::load::{Limit, Pace};
@@ -36,7 +36,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         DISTRIBUTION,
         SECONDS,
     ],
-    shared: &[SHARED],
+    shared: &[SHARED, OF_GENERATOR],
     rounds: 5,
     measure: round,
     directives: &[ack::MODE, ack::COPIES],

@@ -6,8 +6,8 @@ use super::common::values_beside;
 use crate::experiment::measure_round;
 use crate::experiment::metrics::{CPU, P99};
 use crate::experiment::parameters::{
-    BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, IDLE, KEYS, PIPELINE, RTT, SECONDS, SHARED, WORKLOAD,
-    fitted, need,
+    BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, IDLE, KEYS, OF_GENERATOR, PIPELINE, RTT, SECONDS,
+    SHARED, WORKLOAD, fitted, need,
 };
 use crate::parameters::parameters;
 use crate::record::{Metric, Row, Unit};
@@ -30,7 +30,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         DISTRIBUTION,
         SECONDS.with_default("0.5"),
     ],
-    shared: &[SHARED],
+    shared: &[SHARED, OF_GENERATOR],
     rounds: 5,
     measure: round,
     directives: &[ack::MODE, ack::COPIES],

@@ -14,7 +14,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use crate::experiment::parameters::CORES;
+use crate::experiment::parameters::{CLIENT_THREADS, CORES};
 use crate::sweep::Sweep;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_backends::sys::file::is_device_or_pipe;
@@ -397,7 +397,12 @@ impl Job {
         let cores = CORES.all_in(&invocation.params).pop();
         let demand = Demand {
             server: systems.iter().map(System::io_threads).max().unwrap_or(1),
-            client: 1,
+            client: CLIENT_THREADS
+                .all_in(&invocation.params)
+                .into_iter()
+                .flatten()
+                .max()
+                .unwrap_or(1),
             observer: 0,
         };
         let cores = cores.unwrap_or(Cores::Free);

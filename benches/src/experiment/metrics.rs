@@ -99,7 +99,7 @@ pub(super) fn is_generator_bound(trial: Trial<'_>, measurement: &Measurement) ->
     } = measurement;
     let seconds = recorder.seconds();
     let may_have_room = usage.cpu / seconds < NOT_SATURATED || !trial.system.is_one_process();
-    recorder.busy.as_secs_f64() / seconds > SATURATED && may_have_room
+    recorder.busy_share() > SATURATED && may_have_room
 }
 
 /// Adds the numbers of error replies and of nil replies to the row.

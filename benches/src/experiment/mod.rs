@@ -26,12 +26,12 @@ pub(crate) use self::parameters::load;
 use self::parameters::{PRELOAD, RTT, SYSCALLS};
 use crate::load::recorded::Initial;
 use crate::load::{Clients, Endpoint, Limit, Load, Pace, SET, Waiting};
-use crate::measure::{COUNTER, Recorder, ThreadClock, Usage};
+use crate::measure::{COUNTER, Recorder, Usage};
 use crate::record::Row;
 use crate::round::{Round, Trial};
 use crate::server::{Counters, Deployment, Files, Setup, initial_keys};
 
-/// How long a load runs before the measurement starts.
+/// How long a load runs before the measurement starts, unless the user says otherwise.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
 
 /// The default of the directive `maxclients`, and the connections that a measurement needs besides those of its load.
@@ -65,8 +65,6 @@ pub(crate) struct Measurement {
     /// What the servers have used and counted meanwhile.
     pub(crate) usage: Usage,
     pub(crate) counters: Counters,
-    /// The time in which the clients were ready to run, but another thread had their core.
-    preempted: Duration,
 }
 
 /// Measures each system in each scenario. A server is reused only while it has exactly the data that a load declares.
@@ -204,16 +202,20 @@ impl Experiment {
         self.deployment.replicas().is_ok() || !self.proxies.is_empty()
     }
 
+    /// Whether a thread of the clients has no core of its own.
+    fn shares_core(&self, trial: Trial<'_>) -> bool {
+        let pinning = trial.testbed.pinning;
+        let is_crowded = pinning
+            .client
+            .is_some_and(|cores| cores.count() < self.load.threads);
+        self.has_neighbours() || pinning.is_shared() || is_crowded
+    }
+
     /// Runs clients, and reads the servers' CPU time and counters before and after.
     pub(crate) fn observe(&self, run: impl FnOnce() -> Result<Recorder>) -> Result<Measurement> {
-        let clock = ThreadClock::of_this_thread()?;
-        let timed = || {
-            let before = clock.times()?;
-            Ok((run()?, clock.times()?.since(before)))
-        };
         let deployment = &self.deployment;
-        let (((mut recorder, times), usage), counters) =
-            deployment.counters_during(|| deployment.usage_during(timed))?;
+        let ((mut recorder, usage), counters) = deployment
+            .counters_during(|| deployment.usage_during(|| Recorder::with_preemption(run)))?;
 
         if self.load.workload.has_unknown_commands {
             recorder.counts.excuse_unknown_commands();
@@ -222,7 +224,6 @@ impl Experiment {
             recorder,
             usage,
             counters,
-            preempted: Duration::from_nanos(times.wait_ns),
         })
     }
 
@@ -249,7 +250,7 @@ impl Experiment {
 
     /// Connects, warms up, runs the load, and fills the row. Returns false instead if the run should be repeated.
     fn attempt(&self, trial: Trial<'_>, repeats: u32, row: &mut Row) -> Result<bool> {
-        let shares_core = self.has_neighbours() || trial.testbed.pinning.is_shared();
+        let shares_core = self.shares_core(trial);
         let mut clients = self.connect()?;
         if shares_core {
             clients.set_waiting(Waiting::Yields);

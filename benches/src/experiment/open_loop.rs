@@ -76,10 +76,7 @@ fn put_latencies(row: &mut Row, recorder: &Recorder) {
         .map(|offer| offer.lags.micros_at(99.0));
     row.put(MAX_LATENCY, all.percentiles().max / 1e3);
     row.put(SEND_LAG_P99, lag);
-    row.put(
-        GENERATOR_BUSY,
-        100.0 * recorder.busy.as_secs_f64() / recorder.seconds(),
-    );
+    row.put(GENERATOR_BUSY, 100.0 * recorder.busy_share());
     if recorder.unanswered() > 0 {
         row.note("unanswered requests count with their wait so far: latencies are lower bounds");
     }
@@ -109,7 +106,7 @@ fn spoiled(recorder: &Recorder, percentiles: &[f64]) -> Option<f64> {
 /// Why an open loop says more about the generator than about the server, if it does.
 fn fault_of_generator(measurement: &Measurement) -> Option<&'static str> {
     let recorder = &measurement.recorder;
-    let is_preempted = measurement.preempted.as_secs_f64() > MAX_PREEMPTED * recorder.seconds();
+    let is_preempted = recorder.preempted.as_secs_f64() > MAX_PREEMPTED * recorder.seconds();
     if recorder.offer.is_some() && is_preempted {
         return Some("other threads took the core of the load generator");
     }
@@ -191,7 +188,7 @@ mod tests {
         assert!(fault_of_generator(&run(1_000, 0, 60)).is_some());
 
         let mut preempted = run(1_000, 0, 10);
-        preempted.preempted = Duration::from_millis(100);
+        preempted.recorder.preempted = Duration::from_millis(100);
         assert!(fault_of_generator(&preempted).is_some());
         preempted.recorder.offer = None;
         assert_eq!(fault_of_generator(&preempted), None);

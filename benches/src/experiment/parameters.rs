@@ -31,6 +31,7 @@ pub(crate) const SHARED: &[Parameter] = parameters![
     PRELOAD,
     SECONDS.with_default(""),
     REQUESTS,
+    WARM_UP,
     ACK,
     REPLICAS,
     DELAY,
@@ -40,6 +41,9 @@ pub(crate) const SHARED: &[Parameter] = parameters![
     SYSCALLS,
     CORES,
 ];
+
+/// The further parameters of `requests` and `latency`. The presets have clients of their own, which could not obey them.
+pub(crate) const OF_GENERATOR: &[Parameter] = parameters![CLIENT_THREADS, COMPRESSIBILITY];
 
 pub(crate) const WORKLOAD: Parameter<&str> = Parameter::new(
     "workload",
@@ -112,6 +116,25 @@ pub(crate) const SECONDS: Parameter<Duration> =
     Parameter::new("seconds", "1", "duration of a measurement").within(0.001, 1e6);
 pub(crate) const REQUESTS: Parameter<Option<u32>> =
     Parameter::new("requests", "", "number of requests per measurement").instead_of(SECONDS);
+pub(crate) const WARM_UP: Parameter<Option<Duration>> = Parameter::new(
+    "warm-up",
+    "",
+    "seconds of load before the measurement begins",
+)
+.within(0.0, 1e6);
+pub(crate) const CLIENT_THREADS: Parameter<Option<usize>> = Parameter::new(
+    "client-threads",
+    "",
+    "threads of the load generator, which share the clients and the offered load",
+)
+.within(1.0, 256.0);
+const COMPRESSIBILITY: Parameter<Option<usize>> = Parameter::new(
+    "compressibility",
+    "",
+    "makes all values differ; a compressor can shrink them by about this percentage",
+)
+.percent_within(0.0, 100.0)
+.with_role(Role::Data);
 pub(crate) const SYSCALLS: Parameter<bool> = Parameter::switch(
     "syscalls",
     "count system calls, in a separate run of the first round",
@@ -125,14 +148,18 @@ pub(crate) const CORES: Parameter<Cores> = Parameter::new(
 
 /// The load that the scenario describes.
 pub(crate) fn load(trial: Trial<'_>) -> Result<Load> {
-    let workload = workload_of(trial.scenario, trial.get(BYTES_OR_RANGE))?;
+    let mut sizes = trial.get(BYTES_OR_RANGE);
+    sizes.compressibility = trial.get(COMPRESSIBILITY);
+    let workload = workload_of(trial.scenario, sizes)?;
     Ok(Load {
         pace: pace(trial, &workload),
         workload,
+        warm_up: trial.get(WARM_UP),
         clients: trial.get(CLIENTS),
+        threads: trial.get(CLIENT_THREADS).unwrap_or(1),
         idle: trial.get(IDLE).unwrap_or(0),
         pipeline: trial.get(PIPELINE),
-        sizes: trial.get(BYTES_OR_RANGE),
+        sizes,
         keys: trial.get(KEYS),
         distribution: trial.get(DISTRIBUTION).parse()?,
         reconnects: false,
@@ -172,15 +199,16 @@ fn pace(trial: Trial<'_>, workload: &Workload) -> Pace {
     let Some(rate) = trial.get(RATE).filter(|&rate| rate > 0) else {
         return Pace::Closed(limit(trial));
     };
-    Pace::Rate(Schedule {
-        rate: rate.into(),
-        arrivals: trial.get(ARRIVALS),
-        length: match limit(trial) {
-            Limit::Time(length) => length,
-            Limit::Requests(requests) => Duration::from_secs(requests) / rate,
-        },
-        seed: trial.seed,
-    })
+    let length = match limit(trial) {
+        Limit::Time(length) => length,
+        Limit::Requests(requests) => Duration::from_secs(requests) / rate,
+    };
+    Pace::Rate(Schedule::new(
+        rate.into(),
+        trial.get(ARRIVALS),
+        length,
+        trial.seed,
+    ))
 }
 
 /// The length of a measurement.
@@ -211,12 +239,15 @@ fn fit(scenario: &Scenario) -> Scenario {
             DISTRIBUTION,
             SECONDS,
             REQUESTS,
+            WARM_UP,
+            CLIENT_THREADS,
+            COMPRESSIBILITY,
             SYSCALLS,
         ];
         unused = of_generator.iter().map(|param| param.name).collect();
         unused.extend((scenario.has(SPEED) || scenario.has(SAMPLE)).then_some(PIPELINE.name));
     } else if ycsb::named(text).is_some() {
-        unused.push(DISTRIBUTION.name);
+        unused.extend([DISTRIBUTION.name, COMPRESSIBILITY.name]);
         fitted.set(BYTES_OR_RANGE.name, &ycsb::FIELD_BYTES.to_string());
         fitted.set(PIPELINE.name, "1");
     } else if text == workload::SKEWED_MIX {
@@ -271,7 +302,7 @@ fn obeys(scenario: &Scenario, param: &str) -> bool {
     let draws_keys = workload.mix.iter().any(|share| share.request.has_key());
     if !is_kept {
         false
-    } else if param == BYTES_OR_RANGE.name {
+    } else if param == BYTES_OR_RANGE.name || param == COMPRESSIBILITY.name {
         workload.mix != larger.mix || preloads.any(|preload| preload.0.contains("__data__"))
     } else if param == KEYS.name {
         draws_keys || preloads.any(|preload| preload.1 == Times::Keys)

@@ -41,12 +41,7 @@ impl Background {
         let connections = Connections::open(addr, self.connections)?;
         let mut generator = Generator::over(connections, self.connections);
         generator.waiting = Waiting::Sleeps(self.pause);
-        let schedule = Schedule {
-            rate: self.rate.into(),
-            arrivals: Arrivals::Uniform,
-            length: Duration::MAX,
-            seed: 0,
-        };
+        let schedule = Schedule::new(self.rate.into(), Arrivals::Uniform, Duration::MAX, 0);
         Ok(Worker::start(move |stop| {
             generator.run_open_until(&mut requests, schedule, stop)
         }))

@@ -7,13 +7,11 @@ use anyhow::{Result, bail, ensure};
 use super::connections::Connections;
 use super::description::{Load, Pace};
 use super::endpoint::Endpoint;
-use super::generator::{Generator, Limit, Waiting};
+use super::generator::{Limit, Waiting};
 use super::reconnecting::Reconnecting;
 use super::recorded::{Initial, Replay};
-use super::schedule::Schedule;
-use super::source::Endless;
-use super::workload::{CHANNEL, SUBSCRIBERS, Traffic};
-use super::ycsb::Ycsb;
+use super::threads::Threads;
+use super::workload::Traffic;
 use crate::measure::Recorder;
 use crate::record::ReplyLog;
 use crate::record::over_time::OverTime;
@@ -24,12 +22,13 @@ const REPEATS: u32 = 20;
 pub(crate) struct Clients {
     /// It can change between a closed and an open loop from one run to the next.
     pub(crate) pace: Pace,
+    warm_up: Option<Duration>,
     driver: Driver,
     _idle: Connections,
 }
 
 enum Driver {
-    Generator(Box<Generator>, Box<dyn Endless>),
+    Generator(Threads),
     Reconnecting(Reconnecting),
     Replay(Box<Replay>),
 }
@@ -46,28 +45,29 @@ impl Clients {
         let idle = Connections::open_accepted(endpoint, load.idle)?;
         let driver = match (&workload.traffic, load.pace) {
             _ if load.reconnects => Driver::Reconnecting(Reconnecting::new(load, endpoint)?),
-            (Traffic::Mix, _) => Driver::generate(load, endpoint, load.requests())?,
-            (Traffic::Ycsb(core), _) => {
-                Driver::generate(load, endpoint, Ycsb::new(*core, load.keys, load.seed))?
-            }
             (Traffic::Recorded(recording), Pace::Recorded(plan)) => {
                 Driver::Replay(Replay::connect(recording, endpoint, plan, initial)?.into())
             }
-            (Traffic::Recorded(_), _) => bail!("a recording has its own pace"),
+            _ => Driver::Generator(Threads::connect(load, endpoint)?),
         };
         Ok(Self {
             pace: load.pace,
+            warm_up: load.warm_up,
             driver,
             _idle: idle,
         })
     }
 
-    /// Runs the load for `length` at most. A replay has no requests to spare for that.
-    pub(crate) fn warm_up(&mut self, length: Duration) -> Result<()> {
+    /// Runs the load for the time that the user has chosen, or else for the `usual` one. A replay has no requests to spare for that.
+    pub(crate) fn warm_up(&mut self, usual: Duration) -> Result<()> {
+        let length = self.warm_up.unwrap_or(match self.pace {
+            Pace::Closed(Limit::Time(measured)) => usual.min(measured),
+            _ => usual,
+        });
         let pace = match self.pace {
-            Pace::Closed(Limit::Time(measured)) => Pace::Closed(Limit::Time(length.min(measured))),
-            Pace::Closed(Limit::Requests(_)) => Pace::Closed(Limit::Time(length)),
-            Pace::Rate(schedule) => Pace::Rate(Schedule { length, ..schedule }),
+            _ if length.is_zero() => return Ok(()),
+            Pace::Closed(_) => Pace::Closed(Limit::Time(length)),
+            Pace::Rate(schedule) => Pace::Rate(schedule.lasting(length)),
             Pace::Recorded(_) => return Ok(()),
         };
         self.driver.run(pace, 1).map(drop)
@@ -95,8 +95,10 @@ impl Clients {
 
     /// Chooses what an open loop does between its requests.
     pub(crate) fn set_waiting(&mut self, waiting: Waiting) {
-        if let Driver::Generator(generator, _) = &mut self.driver {
-            generator.waiting = waiting;
+        if let Driver::Generator(threads) = &mut self.driver {
+            threads
+                .generators()
+                .for_each(|generator| generator.waiting = waiting);
         }
     }
 
@@ -123,7 +125,7 @@ impl Clients {
 
     fn log(&mut self) -> Option<&mut ReplyLog> {
         match &mut self.driver {
-            Driver::Generator(generator, _) => Some(&mut generator.log),
+            Driver::Generator(threads) => threads.generators().next().map(|first| &mut first.log),
             Driver::Reconnecting(_) => None,
             Driver::Replay(replay) => Some(&mut replay.log),
         }
@@ -133,12 +135,11 @@ impl Clients {
 impl Driver {
     fn run(&mut self, pace: Pace, turns: u32) -> Result<Recorder> {
         match (self, pace) {
-            (Self::Generator(generator, source), Pace::Closed(limit)) => {
-                generator.run_closed(source.as_mut(), limit.part(turns))
+            (Self::Generator(threads), Pace::Closed(limit)) => {
+                threads.run_closed(limit.part(turns))
             }
-            (Self::Generator(generator, source), Pace::Rate(schedule)) => {
-                let length = schedule.length / turns;
-                generator.run_open(source.as_mut(), Schedule { length, ..schedule })
+            (Self::Generator(threads), Pace::Rate(schedule)) => {
+                threads.run_open(schedule.lasting(schedule.length / turns))
             }
             (Self::Generator(..), Pace::Recorded(_)) => {
                 bail!("only a recording has a recorded pace")
@@ -149,17 +150,5 @@ impl Driver {
             }
             (Self::Replay(replay), _) => replay.run_turn(turns),
         }
-    }
-
-    fn generate(load: &Load, endpoint: &Endpoint, source: impl Endless + 'static) -> Result<Self> {
-        let mut generator;
-        if load.workload.has_subscribers {
-            generator = Generator::connect(endpoint, 1 + SUBSCRIBERS)?;
-            generator.subscribe(CHANNEL)?;
-        } else {
-            generator = Generator::connect(endpoint, load.clients)?;
-        }
-        generator.sends_wait = load.sends_wait;
-        Ok(Self::Generator(generator.into(), Box::new(source)))
     }
 }

@@ -1,5 +1,7 @@
 //! What the clients of an experiment do, and the data that they need.
 
+use std::time::Duration;
+
 use anyhow::Result;
 
 use super::client::Client;
@@ -7,7 +9,7 @@ use super::generator::Limit;
 use super::keys::{Distribution, KeyStream};
 use super::recorded::Plan;
 use super::request::Requests;
-use super::schedule::Schedule;
+use super::schedule::{Schedule, seed_of_part};
 use super::sizes::ValueSizes;
 use super::workload::{SUBSCRIBERS, Traffic, Workload};
 use super::ycsb::Ycsb;
@@ -16,7 +18,11 @@ use super::ycsb::Ycsb;
 pub(crate) struct Load {
     pub(crate) workload: Workload,
     pub(crate) pace: Pace,
+    /// The length of the warm-up, if the user has chosen it.
+    pub(crate) warm_up: Option<Duration>,
     pub(crate) clients: usize,
+    /// The threads of the generator, which share the clients and the offered load.
+    pub(crate) threads: usize,
     /// Further connections, which send nothing.
     pub(crate) idle: usize,
     pub(crate) pipeline: usize,
@@ -52,12 +58,13 @@ impl Load {
             }
     }
 
-    /// The endless requests of a mix.
-    pub(crate) fn requests(&self) -> Requests {
+    /// The endless requests of a mix, for one of the threads.
+    pub(crate) fn requests(&self, thread: usize) -> Requests {
         let Workload { mix, order, .. } = &self.workload;
         let distribution = self.workload.distribution.unwrap_or(self.distribution);
-        let keys = KeyStream::new(distribution, self.keys, self.seed);
-        Requests::new(mix, *order, self.pipeline, keys, self.seed)
+        let seed = seed_of_part(self.seed, thread);
+        let keys = KeyStream::new(distribution, self.keys, seed).as_part(thread, self.threads);
+        Requests::new(mix, *order, self.pipeline, keys, seed)
     }
 
     /// Writes the data that the workload needs into an empty server.

@@ -408,12 +408,7 @@ mod tests {
     /// Offers 64 requests on one connection.
     fn run(server: &TestServer) -> Result<Recorder> {
         let mut pings = Requests::of_command("PING", 0, 2, 1, 1)?;
-        let schedule = Schedule {
-            rate: 65.0 / LENGTH.as_secs_f64(),
-            arrivals: Arrivals::Uniform,
-            length: LENGTH,
-            seed: 1,
-        };
+        let schedule = Schedule::new(65.0 / LENGTH.as_secs_f64(), Arrivals::Uniform, LENGTH, 1);
         connect(server, 1).run_open(&mut pings, schedule)
     }
 

@@ -24,6 +24,7 @@ mod sizes;
 mod source;
 #[cfg(test)]
 mod test_server;
+mod threads;
 mod worker;
 pub(crate) mod workload;
 mod writers;

@@ -28,7 +28,7 @@ impl Reconnecting {
         );
         Ok(Self {
             endpoint: endpoint.clone(),
-            clients: vec![load.requests(); load.clients],
+            clients: vec![load.requests(0); load.clients],
         })
     }
 

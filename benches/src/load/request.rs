@@ -12,7 +12,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng as _};
 
 use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
-use super::sizes::ValueSizes;
+use super::sizes::{ValueSizes, write_random};
 use super::source::{Batch, Endless, Source};
 use crate::measure::Recorder;
 use crate::record::distinct;
@@ -41,6 +41,8 @@ enum Insertion {
     },
     /// A prefix of this longest value, with the size that was drawn last.
     Value(Arc<str>),
+    /// A new value of that size, with this percentage of compressibility.
+    Random(usize),
 }
 
 /// One or several encoded requests, and the numbers to fill in when they are sent.
@@ -49,7 +51,7 @@ pub(crate) struct Request {
     bytes: Vec<u8>,
     /// The offset in `bytes` of each number to fill in, and its meaning.
     digits: Vec<(usize, Placeholder)>,
-    /// The offset in `bytes` of each insertion. There is none if all values have one size.
+    /// The offset in `bytes` of each insertion. There is none if all values are the same.
     insertions: Vec<(usize, Insertion)>,
 }
 
@@ -87,11 +89,13 @@ impl Request {
 
     /// What `__data__` stands for.
     fn of_value(sizes: ValueSizes) -> Self {
-        let longest = value(sizes.most);
         let mut data = Self::default();
-        if sizes.is_fixed() {
-            data.bytes = longest.into_bytes();
+        if let Some(percent) = sizes.compressibility {
+            data.insertions.push((0, Insertion::Random(percent)));
+        } else if sizes.is_fixed() {
+            data.bytes = value(sizes.most).into_bytes();
         } else {
+            let longest = value(sizes.most);
             data.insertions.push((0, Insertion::Value(longest.into())));
         }
         data
@@ -208,6 +212,7 @@ impl Request {
                         .expect("a vector takes all bytes");
                 }
                 Insertion::Value(longest) => out.extend_from_slice(&longest.as_bytes()[..size]),
+                Insertion::Random(percent) => write_random(size, *percent, rng, out),
             }
         }
         copy_until(self.bytes.len(), out);
@@ -625,6 +630,24 @@ mod tests {
         assert_eq!(args[1], format!("{key}{data}{key}:{data}"));
         assert_ne!(args[2].len(), data.len());
         assert_eq!(args[3], key);
+    }
+
+    #[test]
+    fn values_differ_and_compress_as_chosen() {
+        for percent in [0, 30, 90] {
+            let mut sizes = sizes("4k");
+            sizes.compressibility = Some(percent);
+            let request = Request::parse("ECHO __data__", sizes).unwrap();
+            let mut out = Vec::new();
+            (0..25).for_each(|number| request.write_numbered(number, &mut out));
+
+            // Equal values would vanish in the compressor's window.
+            let mut encoder =
+                flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
+            encoder.write_all(&out).unwrap();
+            let left = 100 * encoder.finish().unwrap().len() / out.len();
+            assert!(left.abs_diff(100 - percent) <= 4, "{percent}: {left}");
+        }
     }
 
     #[test]

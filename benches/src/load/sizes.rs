@@ -1,4 +1,4 @@
-//! The sizes of the values that a load writes: one size, or a range such as `100..4k`.
+//! The values that a load writes: one size or a range such as `100..4k`, and how well they compress.
 
 use rand::RngExt;
 
@@ -9,6 +9,8 @@ use crate::parameters::{Value, Values, number, range, rounded_down};
 pub(crate) struct ValueSizes {
     least: usize,
     pub(super) most: usize,
+    /// The percentage of each value that is a run of one byte, while the rest is random. With `None`, all values are alike.
+    pub(crate) compressibility: Option<usize>,
 }
 
 impl Value for ValueSizes {
@@ -18,7 +20,10 @@ impl Value for ValueSizes {
     fn parse(text: &str) -> Option<Self> {
         let bounds = range(text).or_else(|| Some([number(text)?; 2]))?;
         let [least, most] = bounds.map(|bytes| rounded_down(bytes) as usize);
-        Some(Self { least, most })
+        Some(Self {
+            least,
+            ..most.into()
+        })
     }
 }
 
@@ -36,11 +41,25 @@ impl ValueSizes {
     }
 }
 
+/// Appends a value of `size` bytes that differs from all others, and that a compressor can shrink by about `percent`.
+pub(super) fn write_random(size: usize, percent: usize, rng: &mut impl RngExt, out: &mut Vec<u8>) {
+    /// A run must be much longer than the few bytes that a compressor needs for it.
+    const BLOCK: usize = 256;
+
+    let start = out.len();
+    out.resize(start + size, b'x');
+    for block in out[start..].chunks_mut(BLOCK) {
+        let random = block.len() - block.len() * percent / 100;
+        rng.fill(&mut block[..random]);
+    }
+}
+
 impl From<usize> for ValueSizes {
     fn from(bytes: usize) -> Self {
         Self {
             least: bytes,
             most: bytes,
+            compressibility: None,
         }
     }
 }

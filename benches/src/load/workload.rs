@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_engine::command::spec::Flags;
 use dovetail_engine::command::table::CommandTable;
 use dovetail_engine::commands::FAMILIES;
@@ -165,6 +165,8 @@ const COMMANDS: &[(&str, &str, Preloads)] = &[
     ("incr", "INCR cnt:__key__", &[("SET cnt:__key__ 10000000", Times::Keys)]),
     ("mset10", concat!("MSET", ten!(" key:__key__ __data__")), STRINGS),
     ("mget10", concat!("MGET", ten!(" key:__key__")), STRINGS),
+    // A read that fills the cache if it misses. The cache starts empty.
+    ("read-through", "SET key:__key__ __data__ NX GET", &[]),
     ("publish", "PUBLISH news __data__", &[]),
     // One list that starts empty and grows.
     ("lpush", "LPUSH list __data__", &[("DEL list", Times::Fixed(1))]),
@@ -278,14 +280,15 @@ impl Workload {
             workload.traffic = Traffic::Ycsb(core);
         } else if is_recording(text) {
             workload.traffic = Traffic::Recorded(Recording::shared(text)?);
-        } else if text.contains(' ') || text.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        } else if is_command(text) {
             workload
                 .mix
                 .push(Share::new(Request::parse(text, sizes)?, 1));
         } else {
-            for share in shares.split('+') {
+            for share in split_mix(shares) {
                 workload.add_share(share, sizes)?;
             }
+            ensure!(workload.mix.len() <= 100, "a mix has at most 100 commands");
         }
         Ok(workload)
     }
@@ -356,6 +359,21 @@ impl Workload {
     }
 
     fn add_share(&mut self, share: &str, sizes: ValueSizes) -> Result<()> {
+        if let Some(rest) = share.strip_prefix('(') {
+            let parts = rest.rsplit_once(')');
+            let (command, after) =
+                parts.with_context(|| format!("'{share}' lacks a closing parenthesis"))?;
+            let weight = if after.is_empty() {
+                "1"
+            } else {
+                after.trim_prefix(':')
+            };
+            let request = Request::parse(command, sizes)?;
+            self.mix
+                .push(Share::new(request, weight_of(command, weight)?));
+            return Ok(());
+        }
+
         let (name, weight) = share.split_once(':').unwrap_or((share, "1"));
         let Some((_, command, preloads)) = COMMANDS.iter().find(|row| row.0 == name) else {
             let known = names().join(", ");
@@ -363,18 +381,45 @@ impl Workload {
                 "'{name}' is neither a workload ({known}), nor a command in capitals, nor the path of a recording"
             );
         };
-        let Ok(weight @ 1..=1000) = weight.parse() else {
-            bail!("'{weight}': the weight of {name} must be between 1 and 1000");
-        };
         self.mix.push(Share {
             name: name.to_owned(),
             request: Request::parse(command, sizes)?,
-            weight,
+            weight: weight_of(name, weight)?,
         });
         let preloads = preloads.iter().map(|row| (row.0.to_owned(), row.1));
         add_new(&mut self.preloads, preloads);
         Ok(())
     }
+}
+
+/// Whether a workload is one command. In a mix, a command stands in parentheses.
+fn is_command(text: &str) -> bool {
+    let first_word = text.split(' ').next().unwrap_or_default();
+    let is_capitals = text.bytes().all(|byte| byte.is_ascii_uppercase());
+    !first_word.contains('(') && (text.contains(' ') || is_capitals)
+}
+
+/// Splits a mix at each `+` that is outside of parentheses and quotes.
+fn split_mix(text: &str) -> Vec<&str> {
+    let (mut depth, mut quote) = (0, None);
+    let is_separator = |letter| {
+        match (quote, letter) {
+            (None, '"' | '\'') => quote = Some(letter),
+            (None, '(') => depth += 1,
+            (None, ')') => depth -= 1,
+            _ if quote == Some(letter) => quote = None,
+            _ => {}
+        }
+        letter == '+' && depth == 0
+    };
+    text.split(is_separator).map(str::trim).collect()
+}
+
+fn weight_of(name: &str, text: &str) -> Result<u32> {
+    let Ok(weight @ 1..=1000) = text.parse() else {
+        bail!("'{text}': the weight of {name} must be between 1 and 1000");
+    };
+    Ok(weight)
 }
 
 impl Times {
@@ -453,6 +498,25 @@ mod tests {
             .collect();
         assert_eq!(shares, [(&b"GET"[..], 7), (b"INCR", 3), (b"SET", 1)]);
         assert_eq!(workload.preloads.len(), 2);
+    }
+
+    #[test]
+    fn mix_can_have_commands_of_the_user() {
+        let text = "get:7+(ZCOUNT z '(1' +inf):2+(EVAL \"return (1+1)\" 0)+(TIME):3";
+        let mix = Workload::parse(text, 16).unwrap().mix;
+        let shares = Vec::from_iter(mix.iter().map(|share| (share.name.as_str(), share.weight)));
+        assert_eq!(
+            shares,
+            [("get", 7), ("zcount", 2), ("eval", 1), ("time", 3)]
+        );
+        assert_eq!(
+            mix[1].request,
+            Request::literal(&["ZCOUNT", "z", "(1", "+inf"])
+        );
+        assert_eq!(Workload::parse("ZCOUNT z (1 +(2", 16).unwrap().mix.len(), 1);
+        for wrong in ["get+(TIME", "(TIME):0", "get+()"] {
+            assert!(Workload::parse(wrong, 16).is_err(), "{wrong}");
+        }
     }
 
     #[test]

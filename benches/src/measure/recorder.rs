@@ -4,6 +4,9 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
+
+use super::ThreadClock;
 use super::latency::Latencies;
 use crate::load::ReplyCounts;
 
@@ -23,6 +26,10 @@ pub(crate) struct Recorder {
     pub(crate) counts: ReplyCounts,
     /// The time that the clients have spent on requests and replies, without waiting and polling.
     pub(crate) busy: Duration,
+    /// The threads besides the first, among which that time is shared.
+    pub(crate) further_threads: u32,
+    /// The longest time that a thread of the clients was ready to run, but another thread had its core.
+    pub(crate) preempted: Duration,
     /// `None` in a closed loop.
     pub(crate) offer: Option<Offer>,
 }
@@ -50,6 +57,16 @@ impl Recorder {
             commands,
             ..Self::default()
         }
+    }
+
+    /// Runs clients in the calling thread, and notes how long that was preempted.
+    pub(crate) fn with_preemption(run: impl FnOnce() -> Result<Self>) -> Result<Self> {
+        let clock = ThreadClock::of_this_thread()?;
+        let before = clock.times()?;
+        let mut recorder = run()?;
+        let waited = Duration::from_nanos(clock.times()?.since(before).wait_ns);
+        recorder.preempted = recorder.preempted.max(waited);
+        Ok(recorder)
     }
 
     /// Records that `count` requests with this command took `latency` each. It does not count them as answered.
@@ -80,7 +97,7 @@ impl Recorder {
         self.latencies_of(|_| true)
     }
 
-    /// Adds what other clients have seen at the same time. They have the same commands, and no schedule.
+    /// Adds what other clients have seen at the same time. They have the same commands, and a schedule of the same length if any.
     pub(crate) fn add(&mut self, other: Self) {
         if self.commands.is_empty() {
             self.commands = other.commands;
@@ -93,6 +110,17 @@ impl Recorder {
         self.elapsed = self.elapsed.max(other.elapsed);
         self.counts.add(other.counts);
         self.busy += other.busy;
+        self.preempted = self.preempted.max(other.preempted);
+        if let Some((own, other)) = self.offer.as_mut().zip(other.offer) {
+            own.requests += other.requests;
+            own.has_backlog |= other.has_backlog;
+            own.lags.add(&other.lags);
+        }
+    }
+
+    /// The share of the run in which the average thread of the clients was busy.
+    pub(crate) fn busy_share(&self) -> f64 {
+        self.busy.as_secs_f64() / self.seconds() / f64::from(1 + self.further_threads)
     }
 
     /// All requests that the server has worked on.

@@ -39,7 +39,8 @@ pub(crate) struct Style {
 const TITLES: &[(&str, &str, &str)] = &[
     ("backlog", "backlog", "bytes"), ("bandwidth", "bandwidth", "bytes/s"), ("batch", "writes between reads", ""),
     ("buffer", "output buffer limit", "bytes"), ("bytes", "value size", "bytes"), ("cache", "cache size", "objects"),
-    ("clients", "clients", ""), ("cold", "cold store", ""),
+    ("client-threads", "generator threads", ""), ("clients", "clients", ""), ("cold", "cold store", ""),
+    ("compressibility", "compressibility", "%"), ("warm-up", "warm-up", "s"),
     ("delay", "one-way delay", "ms"), ("depth", "queue depth", ""),
     ("dimension", "dimensions", ""), ("distribution", "Zipf exponent", ""), ("down-after", "failure timeout", "ms"),
     ("duration", "duration", "s"), ("fields", "fields per hash", ""), ("handshakes", "handshakes", ""),

@@ -261,7 +261,8 @@ fn write_until_failure(
         rate,
     )?;
     let begin = Instant::now();
-    writers.write_until(&|| begin.elapsed() >= WARM_UP)?;
+    let warm_up = experiment.load.warm_up.unwrap_or(WARM_UP);
+    writers.write_until(&|| begin.elapsed() >= warm_up)?;
 
     let answered = Arc::clone(&writers.answered);
     let writing = Worker::start(move |stop| writers.write_until(&|| stop.load(Ordering::SeqCst)));
