@@ -7,11 +7,12 @@ use std::collections::HashMap;
 
 use anyhow::Result;
 
+use crate::experiment::over_time::OVER_TIME;
 use crate::experiment::parameters::{
     ARRIVALS, BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, KEYS, OF_GENERATOR, PIPELINE, RATE, SECONDS,
     SHARED, SPEED, WORKLOAD, fitted, need,
 };
-use crate::experiment::{Experiment, WARM_UP, measure_round};
+use crate::experiment::{Experiment, WARM_UP, measure_round, phases};
 use crate::load::{Limit, Pace};
 use crate::parameters::{Scenario, parameters};
 use crate::round::{Benchmark, Round};
@@ -36,7 +37,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         DISTRIBUTION,
         SECONDS,
     ],
-    shared: &[SHARED, OF_GENERATOR],
+    shared: &[SHARED, OF_GENERATOR, OVER_TIME],
     rounds: 5,
     measure: round,
     directives: &[ack::MODE, ack::COPIES],
@@ -73,7 +74,7 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn lacks_rate(scenario: &Scenario) -> bool {
-    !scenario.has(RATE) && !scenario.has(SPEED)
+    !scenario.has(RATE) && !scenario.has(SPEED) && !phases::have_rates(scenario)
 }
 
 /// Those of the `chosen` scenarios that add a rate to `scenario`.

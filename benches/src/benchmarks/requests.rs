@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::common::values_beside;
 use crate::experiment::measure_round;
 use crate::experiment::metrics::{CPU, P99};
+use crate::experiment::over_time::OVER_TIME;
 use crate::experiment::parameters::{
     BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, IDLE, KEYS, OF_GENERATOR, PIPELINE, RTT, SECONDS,
     SHARED, WORKLOAD, fitted, need,
@@ -30,7 +31,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         DISTRIBUTION,
         SECONDS.with_default("0.5"),
     ],
-    shared: &[SHARED, OF_GENERATOR],
+    shared: &[SHARED, OF_GENERATOR, OVER_TIME],
     rounds: 5,
     measure: round,
     directives: &[ack::MODE, ack::COPIES],

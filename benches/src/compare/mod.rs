@@ -14,6 +14,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use crate::experiment::over_time::OVER_TIME;
 use crate::experiment::parameters::{CLIENT_THREADS, CORES};
 use crate::sweep::Sweep;
 use anyhow::{Context as _, Result, ensure};
@@ -403,7 +404,10 @@ impl Job {
                 .flatten()
                 .max()
                 .unwrap_or(1),
-            observer: 0,
+            observer: OVER_TIME
+                .iter()
+                .any(|param| !values_of(&invocation.params, param.name).is_empty())
+                .into(),
         };
         let cores = cores.unwrap_or(Cores::Free);
         Ok(Self {

@@ -9,10 +9,14 @@
 //! experiment.put(&clients, &measurement, row)?;
 //! ```
 
+mod events;
 pub(crate) mod metrics;
 mod open_loop;
+pub(crate) mod over_time;
 pub(crate) mod parameters;
+pub(crate) mod phases;
 pub(crate) mod replay;
+mod samples;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -74,6 +78,12 @@ pub(crate) fn measure_round(round: &mut Round) -> Result<()> {
 
 /// Measures a row. An open loop in which the generator has stalled is repeated, again from the declared data.
 fn measure(trial: Trial<'_>, slot: &mut Option<Experiment>, row: &mut Row) -> Result<()> {
+    if let Some(experiment) = slot
+        && over_time::is_asked(trial.scenario)
+    {
+        return over_time::measure(experiment, trial, row);
+    }
+
     let mut repeats = 0;
     while let Some(experiment) = slot
         && !experiment.watched(|experiment| experiment.attempt(trial, repeats, row))?
@@ -82,6 +92,16 @@ fn measure(trial: Trial<'_>, slot: &mut Option<Experiment>, row: &mut Row) -> Re
         *slot = Experiment::reusing(trial, load(trial)?, slot.take())?;
     }
     Ok(())
+}
+
+/// Adds the metrics of an open or of a closed loop.
+fn put_loop(trial: Trial<'_>, row: &mut Row, measurement: &Measurement, shares_core: bool) {
+    if measurement.recorder.offer.is_some() {
+        open_loop::put(trial, row, measurement, shares_core);
+    } else {
+        row.put(metrics::THROUGHPUT, measurement.recorder.per_second() / 1e3);
+        metrics::put_closed_loop(trial, row, measurement);
+    }
 }
 
 impl Experiment {
@@ -120,14 +140,17 @@ impl Experiment {
         Ok(Some(experiment))
     }
 
-    /// Whether the servers still have their first data after a run. The user's own preload may have given it TTLs.
+    /// Whether the servers still have their first data after a run. The user's own preload may have given it TTLs, and phases and
+    /// events can change anything.
     fn keeps_data(&self, trial: Trial<'_>) -> bool {
-        self.load.workload.leaves_data() && trial.get(PRELOAD).is_none()
+        self.load.workload.leaves_data()
+            && trial.get(PRELOAD).is_none()
+            && !over_time::is_asked(trial.scenario)
     }
 
     /// Starts the deployment that the scenario describes, and writes the data for `load`.
     pub(crate) fn start(trial: Trial<'_>, load: Load) -> Result<Self> {
-        let mut system = trial.system.clone();
+        let mut system = events::prepared(trial.system, &events::of(trial.scenario)?)?;
         let maxclients = maxclients_for(&load);
         if maxclients > MAXCLIENTS && system.remote.is_none() {
             system = system.with_defaults(["--maxclients", &maxclients.to_string()]);
@@ -190,8 +213,12 @@ impl Experiment {
     }
 
     pub(crate) fn connect(&self) -> Result<Clients> {
+        self.connect_sharing(self.has_neighbours())
+    }
+
+    fn connect_sharing(&self, shares_core: bool) -> Result<Clients> {
         let mut clients = Clients::connect(&self.load, &self.endpoint, self.initial)?;
-        if self.has_neighbours() {
+        if shares_core {
             clients.set_waiting(Waiting::Yields);
         }
         Ok(clients)
@@ -251,10 +278,7 @@ impl Experiment {
     /// Connects, warms up, runs the load, and fills the row. Returns false instead if the run should be repeated.
     fn attempt(&self, trial: Trial<'_>, repeats: u32, row: &mut Row) -> Result<bool> {
         let shares_core = self.shares_core(trial);
-        let mut clients = self.connect()?;
-        if shares_core {
-            clients.set_waiting(Waiting::Yields);
-        }
+        let mut clients = self.connect_sharing(shares_core)?;
         clients.warm_up(WARM_UP)?;
         let measurement = self.observe(|| clients.run())?;
 
@@ -265,16 +289,11 @@ impl Experiment {
         }
 
         self.put(&clients, &measurement, row)?;
-        if measurement.recorder.offer.is_some() {
-            open_loop::put(trial, row, &measurement, shares_core);
-            row.put(
-                open_loop::REPEATED,
-                (repeats > 0).then(|| f64::from(repeats)),
-            );
-        } else {
-            row.put(metrics::THROUGHPUT, measurement.recorder.per_second() / 1e3);
-            metrics::put_closed_loop(trial, row, &measurement);
-        }
+        put_loop(trial, row, &measurement, shares_core);
+        row.put(
+            open_loop::REPEATED,
+            (repeats > 0).then(|| f64::from(repeats)),
+        );
 
         if let Pace::Closed(limit) = &mut clients.pace {
             let batches = COUNTED_BATCHES.max(COUNTED_BATCHES_EACH * self.load.clients);

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use super::over_time::{self, OVER_TIME};
+use super::phases::{self, PHASES};
 use crate::load::recorded::Plan;
 use crate::load::workload::{self, Traffic};
 use crate::load::{
@@ -151,7 +153,8 @@ pub(crate) fn load(trial: Trial<'_>) -> Result<Load> {
     let mut sizes = trial.get(BYTES_OR_RANGE);
     sizes.compressibility = trial.get(COMPRESSIBILITY);
     let workload = workload_of(trial.scenario, sizes)?;
-    Ok(Load {
+    let mut load = Load {
+        phases: Vec::new(),
         pace: pace(trial, &workload),
         workload,
         warm_up: trial.get(WARM_UP),
@@ -165,7 +168,11 @@ pub(crate) fn load(trial: Trial<'_>) -> Result<Load> {
         reconnects: false,
         sends_wait: ack::waits(trial.system),
         seed: trial.seed,
-    })
+    };
+    if over_time::is_asked(trial.scenario) && load.workload.recording().is_none() {
+        phases::add_to(&mut load, trial)?;
+    }
+    Ok(load)
 }
 
 /// The workload, with the user's preloads after its own.
@@ -240,6 +247,7 @@ fn fit(scenario: &Scenario) -> Scenario {
             SECONDS,
             REQUESTS,
             WARM_UP,
+            PHASES,
             CLIENT_THREADS,
             COMPRESSIBILITY,
             SYSCALLS,
@@ -261,6 +269,13 @@ pub(crate) fn need(params: &Parameters, param: &str, value: &str) -> Option<Stri
     if param == WORKLOAD.name {
         return None;
     }
+    let is_given = |other: &&Parameter| !values_of(params, other.name).is_empty();
+    if [REQUESTS.name, SYSCALLS.name].contains(&param)
+        && let Some(other) = OVER_TIME.iter().find(is_given)
+    {
+        return Some(format!("a run without {}", other.name));
+    }
+
     let mut workloads = WORKLOAD.all_in(params);
     if workloads.is_empty() {
         workloads.push(WORKLOAD.default);
@@ -271,7 +286,7 @@ pub(crate) fn need(params: &Parameters, param: &str, value: &str) -> Option<Stri
             format!("{param}={value}"),
             format!("{}={workload}", WORKLOAD.name),
         ];
-        for other in [PRELOAD.name, SPEED.name, SAMPLE.name] {
+        for other in [PRELOAD.name, SPEED.name, SAMPLE.name, PHASES.name] {
             let first = values_of(params, other).first();
             pairs.extend(first.map(|value| format!("{other}={value}")));
         }
@@ -302,6 +317,8 @@ fn obeys(scenario: &Scenario, param: &str) -> bool {
     let draws_keys = workload.mix.iter().any(|share| share.request.has_key());
     if !is_kept {
         false
+    } else if phases::have_workloads(scenario) && !wants_null {
+        true
     } else if param == BYTES_OR_RANGE.name || param == COMPRESSIBILITY.name {
         workload.mix != larger.mix || preloads.any(|preload| preload.0.contains("__data__"))
     } else if param == KEYS.name {

@@ -8,12 +8,12 @@ use super::connections::Connections;
 use super::description::{Load, Pace};
 use super::endpoint::Endpoint;
 use super::generator::{Limit, Waiting};
+use super::phases::Timetable;
 use super::reconnecting::Reconnecting;
 use super::recorded::{Initial, Replay};
 use super::threads::Threads;
 use super::workload::Traffic;
-use crate::measure::Recorder;
-use crate::record::ReplyLog;
+use crate::measure::{IntervalLog, Recorder};
 use crate::record::over_time::OverTime;
 
 /// How often an open loop is repeated at most, if this process was paused for its whole schedule.
@@ -77,6 +77,14 @@ impl Clients {
         self.run_turn(1)
     }
 
+    /// Runs the phases of a load. A recording has none, and keeps its own pace.
+    pub(crate) fn run_phases(&mut self, timetable: Timetable<'_>) -> Result<Recorder> {
+        match &mut self.driver {
+            Driver::Generator(threads) => threads.run_phases(timetable),
+            _ => self.run(),
+        }
+    }
+
     /// Runs the next of `turns` equal parts of the load.
     pub(crate) fn run_turn(&mut self, turns: u32) -> Result<Recorder> {
         let mut run = self.driver.run(self.pace, turns)?;
@@ -115,19 +123,33 @@ impl Clients {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<Vec<(Instant, &'static str)>>,
     ) -> Result<Option<OverTime>> {
-        let begin = Instant::now();
-        if let Some(log) = self.log() {
-            log.start();
-        }
+        self.start_log(&IntervalLog::of_unknown_length());
         let events = work(self)?;
-        Ok(self.log().and_then(|log| log.finish(begin, &events)))
+        Ok(self
+            .take_log()
+            .map(|log| log.finish(Instant::now(), &events)))
     }
 
-    fn log(&mut self) -> Option<&mut ReplyLog> {
+    /// Lets each thread note its replies in a copy of `log`.
+    pub(crate) fn start_log(&mut self, log: &IntervalLog) {
+        for own in self.logs() {
+            *own = Some(log.clone());
+        }
+    }
+
+    /// Ends the logs, and returns their sum.
+    pub(crate) fn take_log(&mut self) -> Option<IntervalLog> {
+        self.logs()
+            .into_iter()
+            .filter_map(Option::take)
+            .reduce(IntervalLog::merged)
+    }
+
+    fn logs(&mut self) -> Vec<&mut Option<IntervalLog>> {
         match &mut self.driver {
-            Driver::Generator(threads) => threads.generators().next().map(|first| &mut first.log),
-            Driver::Reconnecting(_) => None,
-            Driver::Replay(replay) => Some(&mut replay.log),
+            Driver::Generator(threads) => threads.generators().map(|one| &mut one.log).collect(),
+            Driver::Reconnecting(_) => Vec::new(),
+            Driver::Replay(replay) => vec![&mut replay.log],
         }
     }
 }

@@ -7,6 +7,7 @@ use anyhow::Result;
 use super::client::Client;
 use super::generator::Limit;
 use super::keys::{Distribution, KeyStream};
+use super::phases::{Mix, Phase};
 use super::recorded::Plan;
 use super::request::Requests;
 use super::schedule::{Schedule, seed_of_part};
@@ -18,6 +19,8 @@ use super::ycsb::Ycsb;
 pub(crate) struct Load {
     pub(crate) workload: Workload,
     pub(crate) pace: Pace,
+    /// What follows the warm-up, if the run is recorded over time. `pace` is then that of the first.
+    pub(crate) phases: Vec<Phase>,
     /// The length of the warm-up, if the user has chosen it.
     pub(crate) warm_up: Option<Duration>,
     pub(crate) clients: usize,
@@ -58,13 +61,24 @@ impl Load {
             }
     }
 
-    /// The endless requests of a mix, for one of the threads.
+    /// The endless requests of a mix, or of its first phase, for one of the threads.
     pub(crate) fn requests(&self, thread: usize) -> Requests {
-        let Workload { mix, order, .. } = &self.workload;
-        let distribution = self.workload.distribution.unwrap_or(self.distribution);
-        let seed = seed_of_part(self.seed, thread);
-        let keys = KeyStream::new(distribution, self.keys, seed).as_part(thread, self.threads);
-        Requests::new(mix, *order, self.pipeline, keys, seed)
+        match self.phases.first() {
+            Some(first) => self.requests_of(&first.mix, thread, self.threads),
+            None => self.requests_of(
+                &Mix::of(&self.workload, self.distribution),
+                thread,
+                self.threads,
+            ),
+        }
+    }
+
+    /// The requests for one of so many `parts` of the load, each of which draws other keys.
+    pub(super) fn requests_of(&self, mix: &Mix, part: usize, parts: usize) -> Requests {
+        let seed = seed_of_part(self.seed, part);
+        let keys = KeyStream::new(mix.distribution, self.keys, seed);
+        let keys = keys.shifted(mix.hot_rank).as_part(part, parts);
+        Requests::new(&mix.shares, mix.order, self.pipeline, keys, seed)
     }
 
     /// Writes the data that the workload needs into an empty server.

@@ -3,6 +3,10 @@
 //! In a closed loop, a connection sends its next batch when the previous one is answered: that measures cost and
 //! capacity. In an open loop, batches become due by a schedule, and wait for a free connection if there is none: that
 //! measures latency. Replies are counted as they arrive. A mix of commands allocates nothing per request.
+//!
+//! A load with phases or events has [a loop of its own](phased), so that these two pay nothing for it.
+
+mod phased;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +21,7 @@ use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::endpoint::Endpoint;
 use super::schedule::Schedule;
 use super::source::{Batch, Endless, Script, Source};
-use crate::measure::{Offer, Recorder, thread_cpu_ns};
-use crate::record::ReplyLog;
+use crate::measure::{IntervalLog, Offer, Recorder, thread_cpu_ns};
 
 /// `WAIT 1 0`
 const WAIT: &[u8] = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n";
@@ -89,7 +92,7 @@ pub(crate) struct Generator {
     /// True if WAIT follows each batch. It counts as no request, and its reply ends all requests of the batch.
     pub(crate) sends_wait: bool,
     pub(crate) waiting: Waiting,
-    pub(crate) log: ReplyLog,
+    pub(super) log: Option<IntervalLog>,
 }
 
 impl Generator {
@@ -112,7 +115,7 @@ impl Generator {
             last_reply: Instant::now(),
             sends_wait: false,
             waiting: Waiting::Polls,
-            log: ReplyLog::default(),
+            log: None,
         }
     }
 
@@ -385,7 +388,9 @@ impl Generator {
                 let (latency, count) = (self.last_reply - start, answered.len() as u64);
                 recorder.requests += count;
                 source.record(batch.id, answered, latency, recorder);
-                self.log.note(self.last_reply, latency, count);
+                if let Some(log) = &mut self.log {
+                    log.note(self.last_reply, latency, count, &recorder.counts);
+                }
             }
         }
         Ok(())

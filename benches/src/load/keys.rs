@@ -90,6 +90,19 @@ impl KeyStream {
         }
     }
 
+    /// The stream in which the key of this rank is the hottest, and the ranks after it follow. Those before it become the coldest.
+    pub(super) fn shifted(mut self, rank: u32) -> Self {
+        if let Source::Pool { draws, .. } = &mut self.source
+            && rank > 0
+        {
+            let offset = u64::from(scatter(rank.into(), coprime_stride(self.keys), self.keys));
+            for key in Arc::make_mut(draws) {
+                *key = scatter(u64::from(*key) + offset, 1, self.keys);
+            }
+        }
+        self
+    }
+
     /// The stream as one of so many `parts` of a load. No two of them count through the same numbers.
     pub(super) fn as_part(mut self, part: usize, parts: usize) -> Self {
         self.counter = rounded_down(f64::from(u32::MAX) * part as f64 / parts as f64);
@@ -269,6 +282,19 @@ mod tests {
             }
             assert!(seen.into_iter().all(|hit| hit));
         }
+    }
+
+    #[test]
+    fn shift_moves_each_rank() {
+        let key_of = |rank| scatter(rank, coprime_stride(100), 100);
+        let mut stream = KeyStream::new(Distribution::Uniform, 100, 1);
+        let draws = [0, 1, 99].map(key_of).into();
+        stream.source = Source::Pool { draws, at: 0 };
+        let mut stream = stream.shifted(30);
+        assert_eq!(
+            [(); 3].map(|()| stream.draw_key()),
+            [30, 31, 29].map(key_of)
+        );
     }
 
     #[test]

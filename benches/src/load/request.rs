@@ -348,8 +348,7 @@ impl Requests {
         for (position, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
             let Share { name, request, .. } = &mix[index];
             batches[position / depth].append(request);
-            let command = names.iter().take_while(|other| *other != name).count();
-            commands.push(u8::try_from(command).expect("there are fewer than 256 named commands"));
+            commands.push(position_of(name, &names));
         }
 
         let next = rng.random_range(0..batches.len());
@@ -377,6 +376,15 @@ impl Requests {
         Ok(Self::new(&mix, MixOrder::AsGiven, depth, keys, seed))
     }
 
+    /// Records its commands under their positions in `names`, which has all of them.
+    pub(super) fn with_names(mut self, names: &[String]) -> Self {
+        for command in &mut self.commands {
+            *command = position_of(&self.names[usize::from(*command)], names);
+        }
+        self.names = names.to_vec();
+        self
+    }
+
     /// Appends the next batch to `out`, and returns the number of its requests.
     #[inline]
     pub(crate) fn write_batch(&mut self, out: &mut Vec<u8>) -> u64 {
@@ -384,6 +392,11 @@ impl Requests {
         self.batches[id].write_with(&mut self.keys, &mut self.size_rng, out);
         self.depth as u64
     }
+}
+
+fn position_of(name: &str, names: &[String]) -> u8 {
+    let position = names.iter().take_while(|other| *other != name).count();
+    u8::try_from(position).expect("there are fewer than 256 named commands")
 }
 
 impl Source for Requests {

@@ -43,6 +43,9 @@ pub(crate) trait Endless: Source {
 
     /// Draws the next batch without encoding it, and returns its `id`.
     fn skip(&mut self) -> usize;
+
+    /// Takes the next batches from the phase with this index.
+    fn enter(&mut self, _phase: usize) {}
 }
 
 /// A given number of batches for each connection, which the caller writes. So every server gets the same requests.

@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use super::description::Load;
 use super::endpoint::Endpoint;
 use super::generator::{Generator, Limit};
+use super::phases::{PhasedRequests, Timetable};
 use super::schedule::{Schedule, seed_of_part};
 use super::source::Endless;
 use super::workload::{CHANNEL, SUBSCRIBERS, Traffic};
@@ -41,6 +42,7 @@ impl Threads {
 
         let connect = |index| {
             let source: Box<dyn Endless + Send> = match load.workload.traffic {
+                Traffic::Mix if load.phases.len() > 1 => Box::new(PhasedRequests::new(load, index)),
                 Traffic::Mix => Box::new(load.requests(index)),
                 Traffic::Ycsb(core) => {
                     Box::new(Ycsb::new(core, load.keys, seed_of_part(load.seed, index)))
@@ -79,6 +81,13 @@ impl Threads {
         let threads = self.0.len();
         self.run_each(|index, Thread { generator, source }| {
             generator.run_open(source.as_mut(), schedule.share(index, threads))
+        })
+    }
+
+    pub(super) fn run_phases(&mut self, timetable: Timetable<'_>) -> Result<Recorder> {
+        let threads = self.0.len();
+        self.run_each(|index, Thread { generator, source }| {
+            generator.run_phases(source.as_mut(), timetable, (index, threads))
         })
     }
 

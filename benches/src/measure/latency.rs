@@ -77,7 +77,7 @@ pub(crate) struct Percentiles {
     pub(crate) max: f64,
 }
 
-fn nanos(span: Duration) -> u64 {
+pub(super) fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -2,6 +2,7 @@
 //! the machine.
 
 mod cores;
+mod intervals;
 mod latency;
 mod machine;
 mod other_load;
@@ -12,6 +13,7 @@ mod stats;
 mod syscalls;
 
 pub(crate) use self::cores::{CPU_FOLDER, CoreSet};
+pub(crate) use self::intervals::IntervalLog;
 pub(crate) use self::latency::{Latencies, Percentiles};
 pub(crate) use self::machine::Machine;
 pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT, Watched};

@@ -80,6 +80,17 @@ impl Usage {
         })
     }
 
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            cpu: self.cpu + other.cpu,
+            main_thread: self.main_thread + other.main_thread,
+            user: self.user + other.user,
+            system: self.system + other.system,
+            children: self.children + other.children,
+            sleeps: self.sleeps + other.sleeps,
+        }
+    }
+
     /// Returns the resources used between the `earlier` reading and this one. An unknown value (NaN) stays unknown.
     pub(crate) fn since(self, earlier: Self) -> Self {
         Self {

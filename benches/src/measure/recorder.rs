@@ -18,6 +18,8 @@ pub(crate) struct Recorder {
     commands: Vec<(String, Latencies)>,
     /// Requests answered, YCSB operations completed, or messages delivered.
     pub(crate) requests: u64,
+    /// The requests that got no reply, because an event had cost them their connection.
+    pub(crate) failed: u64,
     /// The requests that the server has answered meanwhile for clients that are not measured.
     pub(crate) unmeasured: u64,
     /// The time from the first request to the last reply.
@@ -107,6 +109,7 @@ impl Recorder {
             }
         }
         self.requests += other.requests;
+        self.failed += other.failed;
         self.elapsed = self.elapsed.max(other.elapsed);
         self.counts.add(other.counts);
         self.busy += other.busy;
@@ -152,16 +155,17 @@ impl Recorder {
         Some(offer.requests as f64 / offer.length.as_secs_f64())
     }
 
-    /// The requests that became due, and got no reply.
+    /// The requests that became due, and were still waiting at the end.
     pub(crate) fn unanswered(&self) -> u64 {
         let due = self.offer.as_ref().map_or(0, |offer| offer.requests);
-        due.saturating_sub(self.requests)
+        due.saturating_sub(self.requests + self.failed)
     }
 
     /// Whether a queue has grown until the end. The latencies then depend on the length of the run.
     pub(crate) fn is_overloaded(&self) -> bool {
         let has_backlog = self.offer.as_ref().is_some_and(|offer| offer.has_backlog);
-        let is_short = |offered| self.per_second() < SUSTAINED * offered;
+        let settled = (self.requests + self.failed) as f64 / self.seconds();
+        let is_short = |offered| settled < SUSTAINED * offered;
         has_backlog || self.offered().is_some_and(is_short)
     }
 }

@@ -6,7 +6,8 @@ use super::demonstrations::expiry;
 use super::peers::backend_name;
 use super::results::{median_round, rounded};
 use super::{Exercise, Figure, Lesson, Peers, Results, Sizing, Verdict};
-use crate::benchmarks::expiry::{DELETED, JITTER, LATENCY_CURVE, PREEMPTED, STALE, STALL};
+use crate::benchmarks::expiry::{DELETED, JITTER, PREEMPTED, STALE, STALL};
+use crate::record::over_time::MAX;
 use crate::record::row::MAX_LATENCY;
 use crate::record::{Metric, Row};
 use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
@@ -120,14 +121,10 @@ fn lane(row: &Row) -> Option<Lane> {
     if row.invalid.is_some() {
         return None;
     }
-    let curve = row
-        .curves
-        .iter()
-        .find(|curve| curve.plot.title == LATENCY_CURVE)?;
     let round = median_round(row, LONGEST_WAIT)?;
-    let points = curve.rounds.get(round)?;
+    let intervals = row.over_time.get(round)?.intervals.iter();
     let stall = rounded(*row.rounds(STALL).get(round)?);
-    let during_expiry = points.iter().filter(|&&(seconds, _)| seconds >= 0.0);
+    let during_expiry = intervals.filter(|interval| interval.end_second >= 0.0);
     Some(Lane {
         name: backend_name(row),
         outcome: format!("longest wait: {} ms", longest_wait(row)?),
@@ -138,7 +135,7 @@ fn lane(row: &Row) -> Option<Lane> {
             Tone::Idle,
         )],
         spikes: during_expiry
-            .map(|&(seconds, micros)| (seconds, micros / 1e3))
+            .filter_map(|interval| Some((interval.end_second, interval.get(MAX)? / 1e3)))
             .collect(),
         end_range: None,
     })
@@ -206,7 +203,7 @@ fn peer_result(results: &Results<'_>) -> Result<String> {
 mod tests {
     use super::*;
     use crate::notes::{Support, steady_metrics, steady_row};
-    use crate::record::Plot;
+    use crate::record::over_time::{Interval, OverTime};
 
     fn support(storm: f64, jittered: f64, ordered: f64, preempted: f64) -> Option<Support> {
         let row = |scenario, cycle, ms: f64| {
@@ -237,11 +234,12 @@ mod tests {
         let mut row = crate::record::row::row("jitter=4", "ordered", LONGEST_WAIT, &waits);
         row.metrics.extend(steady_row("", "", STALL, 0.4).metrics);
         for ms in waits {
-            row.draw_curve(
-                &Plot::new(LATENCY_CURVE, "s", "us"),
-                false,
-                vec![(1.0, 1e3 * ms)],
-            );
+            let mut interval = Interval::ending_at(1.0);
+            interval.put(MAX, 1e3 * ms);
+            row.over_time.push(OverTime {
+                intervals: vec![interval],
+                ..OverTime::default()
+            });
         }
 
         let lane = lane(&row).unwrap();

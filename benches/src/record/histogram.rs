@@ -21,6 +21,11 @@ impl StoredHistogram {
         Self(STANDARD.encode(bytes))
     }
 
+    /// The text that HdrHistogram's libraries decode.
+    pub(crate) fn encoded(&self) -> &str {
+        &self.0
+    }
+
     pub(crate) fn decoded(&self) -> Histogram<u64> {
         decode(&self.0).expect("the text was checked when it was read")
     }

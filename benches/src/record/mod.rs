@@ -24,7 +24,6 @@ pub(crate) use self::coverage::{Coverage, SKIPPED, Shards};
 pub(crate) use self::histogram::StoredHistogram;
 pub(crate) use self::metric::{Metric, MetricKind, Scale, Unit};
 pub(crate) use self::notebook::{Notebook, Spare};
-pub(crate) use self::over_time::ReplyLog;
 pub(crate) use self::row::{Curve, Plot, Row};
 pub(crate) use self::settings::Settings;
 pub(crate) use self::transcript::Transcript;

@@ -1,99 +1,49 @@
-//! Latency and throughput for each interval of a run, with the events that explain their changes.
+//! The course of a run: what the clients and the servers have seen in each interval, and the events that explain it.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use hdrhistogram::Histogram;
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::measure::Latencies;
+use super::StoredHistogram;
 
-/// A run is divided into this many intervals.
-const INTERVALS: u32 = 30;
+/// The labels of the quantities that an interval can have. A benchmark may add its own.
+pub(crate) const THROUGHPUT: &str = "throughput, k ops/s";
+pub(crate) const P50: &str = "p50 latency, us";
+pub(crate) const P99: &str = "p99 latency, us";
+const P999: &str = "p99.9 latency, us";
+pub(crate) const MAX: &str = "max latency, us";
+pub(crate) const ERRORS: &str = "errors/s";
+pub(crate) const HIT_RATIO: &str = "hit ratio, %";
+pub(crate) const CPU: &str = "server CPU, %";
+pub(crate) const MEMORY: &str = "memory, MB";
 
-/// The replies of a load, each with its time and its latency. It keeps nothing until it is started.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReplyLog(Option<Vec<Replies>>);
-
-#[derive(Clone, Copy, Debug)]
-struct Replies {
-    at: Instant,
-    latency: Duration,
-    count: u64,
-}
-
-impl ReplyLog {
-    pub(crate) fn start(&mut self) {
-        self.0 = Some(Vec::new());
-    }
-
-    /// Notes that `count` replies have arrived `at` that time, each after `latency`.
-    #[inline]
-    pub(crate) fn note(&mut self, at: Instant, latency: Duration, count: u64) {
-        if let Some(replies) = &mut self.0 {
-            replies.push(Replies { at, latency, count });
-        }
-    }
-
-    /// Divides the time from `begin` until the last reply into intervals, and stops the log. `None` without replies.
-    pub(crate) fn finish(
-        &mut self,
-        begin: Instant,
-        events: &[(Instant, &str)],
-    ) -> Option<OverTime> {
-        let replies = self.0.take()?;
-        let seconds = |at: Instant| at.saturating_duration_since(begin).as_secs_f64();
-        let length = replies.last()?.at.checked_duration_since(begin)? / INTERVALS;
-
-        let mut rest = &replies[..];
-        let mut intervals = Vec::new();
-        for end in (1..=INTERVALS).map(|number| begin + length * number) {
-            let (own, later) = rest.split_at(rest.partition_point(|replies| replies.at <= end));
-            intervals.push(Interval::of(own, seconds(end), length));
-            rest = later;
-        }
-
-        let events = events.iter().map(|&(at, name)| Event {
-            second: seconds(at),
-            name: name.to_owned(),
-        });
-        Some(OverTime {
-            intervals,
-            events: events.collect(),
-        })
-    }
-}
-
-/// The course of one run. Times count from its beginning.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The course of one run. Times are seconds, and usually count from its beginning.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct OverTime {
+    /// The round of the row to which it belongs.
+    pub(crate) round: u32,
+    /// When the first interval begins. Each other begins at the end of the one before.
+    pub(crate) start_second: f64,
     pub(crate) intervals: Vec<Interval>,
-    /// Saves, rewrites and failovers.
     pub(crate) events: Vec<Event>,
 }
 
 /// The requests whose replies have arrived in one interval. It has no latencies if there were none.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Interval {
     pub(crate) end_second: f64,
-    pub(crate) requests_per_second: f64,
-    pub(crate) p50_us: Option<f64>,
-    pub(crate) p99_us: Option<f64>,
-}
-
-impl Interval {
-    fn of(replies: &[Replies], end_second: f64, length: Duration) -> Self {
-        let mut latencies = Latencies::default();
-        for replies in replies {
-            latencies.record(replies.latency, replies.count);
-        }
-
-        let percentile = |percent| (latencies.count() > 0).then(|| latencies.micros_at(percent));
-        Self {
-            end_second,
-            requests_per_second: latencies.count() as f64 / length.as_secs_f64().max(1e-9),
-            p50_us: percentile(50.0),
-            p99_us: percentile(99.0),
-        }
-    }
+    /// Without those that have failed.
+    requests_per_second: Option<f64>,
+    p50_us: Option<f64>,
+    p99_us: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) histogram: Option<StoredHistogram>,
+    /// All other quantities, by their labels.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    others: BTreeMap<String, f64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -102,28 +52,147 @@ pub(crate) struct Event {
     pub(crate) name: String,
 }
 
+impl OverTime {
+    /// Each interval with the time at which it begins.
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (f64, &Interval)> {
+        let ends = self.intervals.iter().map(|one| one.end_second);
+        std::iter::once(self.start_second)
+            .chain(ends)
+            .zip(&self.intervals)
+    }
+
+    /// The index of the interval that contains this time, or else of the nearest one.
+    pub(crate) fn index_at(&self, second: f64) -> usize {
+        let earlier = self
+            .intervals
+            .partition_point(|one| one.end_second <= second);
+        earlier.min(self.intervals.len().saturating_sub(1))
+    }
+
+    /// Sets a quantity of the interval that contains this time.
+    pub(crate) fn put(&mut self, second: f64, label: &str, value: f64) {
+        let index = self.index_at(second);
+        if let Some(interval) = self.intervals.get_mut(index) {
+            interval.put(label, value);
+        }
+    }
+
+    /// Counts the times from another moment, so that the run begins at `start_second`.
+    pub(crate) fn starting_at(mut self, start_second: f64) -> Self {
+        let shift = start_second - self.start_second;
+        self.start_second = rounded(start_second);
+        for interval in &mut self.intervals {
+            interval.end_second = rounded(interval.end_second + shift);
+        }
+        self.events
+            .iter_mut()
+            .for_each(|event| event.second = rounded(event.second + shift));
+        self
+    }
+
+    /// The highest value of a quantity; 0 if no interval has it.
+    pub(crate) fn highest(&self, label: &str) -> f64 {
+        let values = self.intervals.iter().filter_map(|one| one.get(label));
+        values.fold(0.0, f64::max)
+    }
+}
+
+impl Interval {
+    pub(crate) fn ending_at(second: f64) -> Self {
+        Self {
+            end_second: rounded(second),
+            ..Self::default()
+        }
+    }
+
+    /// Keeps a histogram of nanoseconds, and the rate of the requests that have succeeded.
+    pub(crate) fn put_replies(&mut self, latencies: &Histogram<u64>, per_second: f64) {
+        self.requests_per_second = Some(rounded(per_second));
+        if latencies.is_empty() {
+            return;
+        }
+        let micros_at = |percent| latencies.value_at_percentile(percent) as f64 / 1e3;
+        (self.p50_us, self.p99_us) = (Some(micros_at(50.0)), Some(micros_at(99.0)));
+        self.put(P999, micros_at(99.9));
+        self.put(MAX, micros_at(100.0));
+        self.histogram = Some(StoredHistogram::of(latencies));
+    }
+
+    /// Sets a quantity. Ignores a value that is not finite, such as a ratio to 0.
+    pub(crate) fn put(&mut self, label: &str, value: f64) {
+        if value.is_finite() {
+            self.others.insert(label.to_owned(), rounded(value));
+        }
+    }
+
+    /// The label and the value of each quantity that it has.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (&str, f64)> {
+        let throughput = self.requests_per_second.map(|rate| rounded(rate / 1e3));
+        let own = [
+            (THROUGHPUT, throughput),
+            (P50, self.p50_us),
+            (P99, self.p99_us),
+        ];
+        let own = own
+            .into_iter()
+            .filter_map(|(label, value)| Some((label, value?)));
+        own.chain(
+            self.others
+                .iter()
+                .map(|(label, value)| (label.as_str(), *value)),
+        )
+    }
+
+    pub(crate) fn get(&self, label: &str) -> Option<f64> {
+        self.values()
+            .find(|(own, _)| *own == label)
+            .map(|(_, value)| value)
+    }
+}
+
+impl Event {
+    pub(crate) fn new(second: f64, name: impl Into<String>) -> Self {
+        Self {
+            second: rounded(second),
+            name: name.into(),
+        }
+    }
+}
+
+/// A value with so few digits that it comes back from JSON unchanged.
+fn rounded(value: f64) -> f64 {
+    (value * 1e6).round() / 1e6
+}
+
+/// Reads the courses of a row. Earlier results have only that of the first round, which is not in a list.
+pub(super) fn one_or_several<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<OverTime>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Several(Vec<OverTime>),
+        One(OverTime),
+    }
+    Ok(match Stored::deserialize(from)? {
+        Stored::Several(all) => all,
+        Stored::One(first) => vec![first],
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn stall_shows_as_empty_intervals_and_then_as_a_high_latency() {
-        let (mut log, begin) = (ReplyLog::default(), Instant::now());
-        let at = |seconds| begin + Duration::from_secs(seconds);
-        log.note(at(1), Duration::from_secs(9), 1);
-        log.start();
-        log.note(at(1), Duration::from_micros(1), 5);
-        log.note(at(30), Duration::from_secs(29), 2);
-
-        let run = log.finish(begin, &[(at(2), "save begins")]).unwrap();
-        let rates = run.intervals.iter().map(|one| one.requests_per_second);
+    fn course_of_earlier_results_is_that_of_the_first_round() {
+        let stored = r#"{"intervals": [{"end_second": 0.5, "requests_per_second": 2000.0, "p50_us": 7.0, "p99_us": null}], "events": []}"#;
+        let all = one_or_several(&mut serde_json::Deserializer::from_str(stored)).unwrap();
+        let (start, interval) = all[0].spans().next().unwrap();
+        assert_eq!((all[0].round, start), (0, 0.0));
         assert_eq!(
-            Vec::from_iter(rates),
-            [&[5.0][..], &[0.0; 28], &[2.0]].concat()
+            Vec::from_iter(interval.values()),
+            [(THROUGHPUT, 2.0), (P50, 7.0)]
         );
-        assert_eq!(run.intervals[0].p99_us, Some(1.0));
-        assert_eq!(run.intervals[1].p50_us, None);
-        assert!(run.intervals[29].p50_us >= Some(29e6));
-        assert_eq!(run.events[0].second, 2.0);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::metric::{Metric, MetricKind, Scale, Unit};
-use super::over_time::OverTime;
+use super::over_time::{OverTime, one_or_several};
 use super::{StoredHistogram, add_new, distinct};
 use crate::measure::{CoreSet, Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
@@ -75,9 +75,13 @@ pub(crate) struct Row {
     /// What happened when, for the timelines of the lessons. A round adds at most one episode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) episodes: Vec<Vec<Span>>,
-    /// The course of one run, from the first round.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) over_time: Option<OverTime>,
+    /// The course of each round that has recorded one.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "one_or_several"
+    )]
+    pub(crate) over_time: Vec<OverTime>,
 }
 
 /// One round of a row.
@@ -248,7 +252,7 @@ impl Row {
             curves: Vec::new(),
             timelines: Vec::new(),
             episodes: Vec::new(),
-            over_time: None,
+            over_time: Vec::new(),
         }
     }
 
@@ -273,6 +277,9 @@ impl Row {
         self.metrics
             .iter_mut()
             .for_each(|series| series.move_lines(|_| 0));
+        self.over_time
+            .iter_mut()
+            .for_each(|course| course.round = round);
     }
 
     pub(crate) fn has_round(&self, round: u32) -> bool {
@@ -521,7 +528,8 @@ impl Row {
             self.draw_timeline(timeline);
         }
         self.episodes.extend(again.episodes);
-        self.over_time = self.over_time.take().or(again.over_time);
+        self.over_time.extend(again.over_time);
+        self.over_time.sort_by_key(|course| course.round);
         self.invalid = self.invalid.take().or(again.invalid);
         add_new(&mut self.notes, again.notes);
     }

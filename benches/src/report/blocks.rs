@@ -11,7 +11,7 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons_for};
 use super::style::{Legend, Style};
 use super::summary::Summary;
-use super::{INVALID, Table, capital, changes, curves, number, timeline, traces};
+use super::{INVALID, Table, capital, changes, curves, number, over_time, timeline, traces};
 use crate::measure::Stats;
 use crate::parameters::{self, Scenario};
 use crate::record::row::Timeline;
@@ -28,6 +28,8 @@ pub(crate) struct Block {
     pub(crate) axis: String,
     pub(crate) bars: Vec<Group>,
     pub(crate) charts: Vec<Chart>,
+    /// The plots of one figure over time.
+    pub(crate) stack: Vec<Chart>,
     pub(crate) boxes: Vec<BoxPlot>,
     pub(crate) timeline: Option<Timeline>,
     /// The table that people see in the report.
@@ -163,11 +165,21 @@ pub(crate) fn of_traces(section: &Section) -> Option<Block> {
     is_shown.then(|| Block::new("traces", Some(traces::stats_table(&section.traces))))
 }
 
-/// A block for each ranked metric, and then the curves, the timelines and the details of the shortened `rows`.
+/// The figures over time, a block for each ranked metric, and then the curves, the timelines and the details of the shortened `rows`.
 pub(crate) fn of_rows(section: &Section, rows: &[Row]) -> Vec<Block> {
     let (style, common) = (section.style(), common_parameters(section));
     let block_of = |comparison| Block::with_figures(comparison, section, &common);
-    let mut blocks = Vec::from_iter(comparisons_for(rows, &style).iter().map(block_of));
+    let mut blocks = Vec::new();
+    // A screen has its own figures over time.
+    if section.facts().screen.is_none() {
+        for (title, stack) in over_time::figures(rows, &style, section.facts().over_time) {
+            blocks.push(Block {
+                stack,
+                ..Block::new(&title, None)
+            });
+        }
+    }
+    blocks.extend(comparisons_for(rows, &style).iter().map(block_of));
     for (title, mut charts) in curves::of_benchmark(rows, &style) {
         charts.retain(Chart::has_points);
         blocks.push(Block {

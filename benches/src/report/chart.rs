@@ -18,6 +18,8 @@ pub(crate) const HALF: f64 = 400.0;
 
 /// The space between the parts of a chart.
 const GAP: f64 = 8.0;
+/// The space between two plots with a common axis. The titles of both can overhang into it.
+const BETWEEN_PLOTS: f64 = 2.0 * LINE;
 /// The length of the sample of a line in the legend.
 const SAMPLE: f64 = 44.0;
 const LINE_WIDTH: f64 = 1.5;
@@ -209,11 +211,62 @@ impl Chart {
             canvas.axes(&frame, Foot::Axis);
             draw_marks(canvas, &marks, &frame);
             canvas.paragraph(&notes, notes_top, Font::Regular, SOFT);
-            for (index, series) in self.series.iter().enumerate() {
-                let turn = index as f64 / self.series.len() as f64;
-                series.draw(canvas, &frame, entries[index].1, turn);
+            self.draw_series(canvas, &frame, &entries);
+        })
+    }
+
+    /// Draws charts with the same series, marks and horizontal axis below each other. All those are shown once.
+    pub(crate) fn stacked(charts: &[Self], width: f64) -> Figure {
+        let first = &charts[0];
+        let entries = first.entries();
+        let listed = Vec::from_iter(entries.iter().filter(|(name, _)| !name.is_empty()).cloned());
+        let legend = Legend::new(&listed, width);
+        let width = width.max(legend.width());
+
+        let mut frames = Vec::from_iter(charts.iter().map(|chart| chart.frame(width)));
+        let left = frames.iter().map(|frame| frame.left).fold(0.0, f64::max);
+        for frame in &mut frames {
+            (frame.left, frame.x) = (left, Ruler::horizontal(&first.x, frame.right - left, GAP));
+        }
+        let marks = place_marks(&first.marks, &frames[0], width);
+        let rows = marks.iter().map(|mark| mark.row + 1).max().unwrap_or(0);
+
+        let mut top = 2.0 + LINE * (legend.rows() + rows) as f64 + GAP;
+        for frame in &mut frames {
+            (frame.top, frame.bottom) = (top, top + frame.bottom);
+            top = frame.bottom + BETWEEN_PLOTS;
+        }
+        let height = top - BETWEEN_PLOTS + TICK_LABELS + LINE + 2.0;
+
+        let titles = Vec::from_iter(charts.iter().map(|chart| chart.y.shown_title()));
+        Figure::draw(&titles.join(", "), (width, height), |canvas| {
+            legend.draw(canvas, (left.min(width - legend.width()), 2.0));
+            for (number, (chart, frame)) in (1..).zip(charts.iter().zip(&frames)) {
+                canvas.axes(
+                    frame,
+                    if number == charts.len() {
+                        Foot::Axis
+                    } else {
+                        Foot::Shared
+                    },
+                );
+                if number == 1 {
+                    draw_marks(canvas, &marks, frame);
+                } else {
+                    marks.iter().for_each(|mark| {
+                        mark.draw_line(canvas, frame.top - BETWEEN_PLOTS, frame.bottom)
+                    });
+                }
+                chart.draw_series(canvas, frame, &entries);
             }
         })
+    }
+
+    fn draw_series(&self, canvas: &Canvas<'_>, frame: &Frame, entries: &[(String, Look)]) {
+        for (index, series) in self.series.iter().enumerate() {
+            let turn = index as f64 / self.series.len() as f64;
+            series.draw(canvas, frame, entries[index].1, turn);
+        }
     }
 
     /// The label and the look of each series.
@@ -313,6 +366,12 @@ struct Mark<'a> {
     row: usize,
 }
 
+impl Mark<'_> {
+    fn draw_line(&self, canvas: &Canvas<'_>, top: f64, bottom: f64) {
+        canvas.dashes(&[(self.x, top), (self.x, bottom)], SOFT, 0.9, &[4.0, 3.0]);
+    }
+}
+
 /// Puts each label to the right of its line, or to the left if the figure ends there. A label goes above all labels
 /// that it would touch, so close marks form a staircase.
 fn place_marks<'a>(marks: &'a [(f64, String)], frame: &Frame, width: f64) -> Vec<Mark<'a>> {
@@ -359,8 +418,7 @@ fn place_marks<'a>(marks: &'a [(f64, String)], frame: &Frame, width: f64) -> Vec
 fn draw_marks(canvas: &Canvas<'_>, marks: &[Mark<'_>], frame: &Frame) {
     let top_of = |mark: &Mark<'_>| frame.top - LINE * (mark.row + 1) as f64;
     for mark in marks {
-        let ends = [(mark.x, top_of(mark) + 2.0), (mark.x, frame.bottom)];
-        canvas.dashes(&ends, SOFT, 0.9, &[4.0, 3.0]);
+        mark.draw_line(canvas, top_of(mark) + 2.0, frame.bottom);
     }
 
     // Labels that point at each other can still meet a line, so they cover it.

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::bars;
 use super::blocks::{Block, blocks, shortened};
 use super::canvas::Figure;
-use super::chart::HALF;
+use super::chart::{Chart, HALF};
 use super::screen::Screen;
 use super::{
     Table, lessons, long_table, overview, pdf, percentiles, timeline, write_bytes, write_text,
@@ -167,6 +167,9 @@ fn files(section: &Section, stamp: impl Fn(&str) -> Option<&'static str>) -> Vec
                 format!("{title} part {part}")
             };
             files.push(svg(name, bars::of_metric(&block.axis, groups, HALF)));
+        }
+        if !block.stack.is_empty() {
+            files.push(svg(title.clone(), Chart::stacked(&block.stack, HALF)));
         }
         for plot in &block.boxes {
             files.push(svg(format!("{title} {}", plot.name), plot.figure(HALF)));

@@ -1,20 +1,23 @@
 //! All results as one CSV file in the long form: a line for each round of each row, and a column for each fact about it.
 //!
-//! The columns that number the lines of a row are `run`, `round` and `repeat_number`.
+//! The columns that number the lines of a row are `run`, `round` and `repeat_number`. A round that was recorded over time has
+//! a further line for each interval. That fills only columns of its own, so the statistics of the metrics stay the same.
 
 use std::collections::HashMap;
 use std::io::Write;
 
 use anyhow::Result;
 
-use super::style::{amount_of, identifier};
+use super::over_time;
+use super::style::{OF_INTERVAL, amount_of, identifier};
 use crate::compare::effect::used_columns;
 use crate::escape::for_spreadsheet;
 use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{AmountKind, Scenario};
 use crate::record::join::{BUILD, MACHINE, THIS_PROGRAM};
+use crate::record::over_time::OverTime;
 use crate::record::row::{GENERATOR_BOUND, Line};
-use crate::record::{MetricKind, Record, Row, Section};
+use crate::record::{MetricKind, Record, Row, Section, StoredHistogram, add_new};
 
 pub(super) const FILE: &str = "results.csv";
 
@@ -49,6 +52,13 @@ pub(super) fn write(record: &Record, out: impl Write) -> Result<()> {
 
     let mut csv = csv::Writer::from_writer(out);
     csv.write_record(columns.header())?;
+    let mut write_line = |parts: [&[String]; 5]| {
+        let cells = parts.into_iter().flatten();
+        csv.write_record(cells.map(|cell| for_spreadsheet(cell).into_owned()))
+    };
+    let no_metrics = vec![String::new(); columns.metrics.len()];
+    let no_interval = vec![String::new(); columns.interval_names().len()];
+
     let machines = record.machines();
     for (section, row) in rows() {
         let mut start = [&section.name, &section.benchmark, &row.system, &row.server]
@@ -59,8 +69,17 @@ pub(super) fn write(record: &Record, out: impl Write) -> Result<()> {
             let origin = origin(record, &machines, row, line);
             for (repeat, metrics) in columns.metric_cells(row, index).iter().enumerate() {
                 let marks = marks(row, line, repeat);
-                let cells = start.iter().chain(&marks).chain(metrics).chain(&origin);
-                csv.write_record(cells.map(|cell| for_spreadsheet(cell).into_owned()))?;
+                write_line([&start, &marks, metrics, &no_interval, &origin])?;
+            }
+            for course in row
+                .over_time
+                .iter()
+                .filter(|course| course.round == line.round)
+            {
+                let marks = marks(row, line, 0);
+                for interval in columns.interval_cells(course) {
+                    write_line([&start, &marks, &no_metrics, &interval, &origin])?;
+                }
             }
         }
     }
@@ -92,6 +111,8 @@ struct Columns {
     settings: Vec<Setting>,
     /// The labels of the metrics.
     metrics: Vec<String>,
+    /// Those of the quantities of intervals.
+    over_time: Vec<String>,
 }
 
 struct Setting {
@@ -120,6 +141,8 @@ impl Columns {
                 }),
             }
         }
+        let labels = over_time::labels(row.over_time.iter());
+        add_new(&mut self.over_time, labels.into_iter().map(str::to_owned));
         for series in &row.metrics {
             if !self.metrics.contains(&series.label) {
                 self.metrics.push(series.label.clone());
@@ -151,8 +174,48 @@ impl Columns {
         }
         header.extend(MARKS.map(str::to_owned));
         header.extend(self.metrics.iter().map(|label| unique(label, "_measured")));
+        let of_intervals = self.interval_names().into_iter();
+        header
+            .extend(of_intervals.map(|name| unique(&format!("{OF_INTERVAL}{name}"), "_measured")));
         header.extend(ORIGIN.map(str::to_owned));
         header
+    }
+
+    /// The columns of intervals. There are none unless some row has a course.
+    fn interval_names(&self) -> Vec<&str> {
+        if self.over_time.is_empty() {
+            return Vec::new();
+        }
+        let labels = Vec::from_iter(self.over_time.iter().map(String::as_str));
+        [&["start_s", "end_s", "events"], &labels[..], &["histogram"]].concat()
+    }
+
+    /// The cells of [`Self::interval_names`] for each interval.
+    fn interval_cells(&self, course: &OverTime) -> impl Iterator<Item = Vec<String>> {
+        course
+            .spans()
+            .enumerate()
+            .map(|(index, (start, interval))| {
+                let events = course
+                    .events
+                    .iter()
+                    .filter(|event| course.index_at(event.second) == index);
+                let names = Vec::from_iter(events.map(|event| event.name.as_str()));
+                let mut cells = vec![
+                    start.to_string(),
+                    interval.end_second.to_string(),
+                    names.join("; "),
+                ];
+                cells.extend(
+                    self.over_time
+                        .iter()
+                        .map(|label| optional(interval.get(label))),
+                );
+                cells.push(optional(
+                    interval.histogram.as_ref().map(StoredHistogram::encoded),
+                ));
+                cells
+            })
     }
 
     fn setting_cells(&self, settings: &Scenario) -> Vec<String> {

@@ -15,6 +15,7 @@ pub(crate) mod lessons;
 mod long_table;
 pub(crate) mod look;
 mod marker;
+mod over_time;
 pub(crate) mod overview;
 mod page;
 mod panels;

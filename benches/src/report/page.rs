@@ -98,15 +98,15 @@ impl Page {
         self.body += &picture(WHOLE, |width| bars::of_metric("", groups, width));
     }
 
-    /// Appends charts, which stand beside each other if the page is wide enough.
-    pub(super) fn charts(&mut self, charts: &[Chart]) {
-        self.grid(
-            "charts",
-            charts
-                .iter()
-                .map(|chart| chart_picture(chart, COLUMN))
-                .collect(),
-        );
+    /// Appends figures over time, each with its title. They stand beside each other if the page is wide enough.
+    pub(super) fn stacks<'a>(&mut self, stacks: impl Iterator<Item = (&'a str, &'a [Chart])>) {
+        let figures = stacks.map(|(title, plots)| {
+            titled(
+                title,
+                &picture(COLUMN, |width| Chart::stacked(plots, width)),
+            )
+        });
+        self.grid("charts", figures.collect());
     }
 
     /// Appends the table of a screen. The rows and the columns that have one of the `chosen` names stand out.
@@ -179,6 +179,9 @@ impl Page {
                 .iter()
                 .map(|plot| titled(&plot.title, &picture(COLUMN, |width| plot.figure(width))));
             self.grid("groups", bars.chain(boxes).collect());
+            if !block.stack.is_empty() {
+                self.body += &picture(WHOLE, |width| Chart::stacked(&block.stack, width));
+            }
             if let Some(timeline) = &block.timeline {
                 let figure = timeline::figure(&block.title, timeline).legible_element();
                 self.body += &format!("<div class=\"wide\">{figure}</div>\n");

@@ -5,7 +5,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::chart::plain;
-use super::look;
+use super::{look, over_time};
 use crate::parameters::{Amount, AmountKind, Scenario};
 use crate::record::join::{BUILD, MACHINE};
 use crate::record::{Record, Section, distinct};
@@ -17,7 +17,7 @@ pub(crate) struct Style {
     /// Put this column on the horizontal axis [default: each one with three or more numbers]
     #[arg(long, value_name = "COLUMN")]
     pub(crate) x: Option<String>,
-    /// Also draw these metrics or counters, by their names in results.csv
+    /// Also draw these metrics or counters, by their names in results.csv. A figure over time then shows only these
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     y: Vec<String>,
     /// Give each value of these columns a line or a bar in the same figure [default: the server and its settings]
@@ -58,8 +58,10 @@ const TITLES: &[(&str, &str, &str)] = &[
 ];
 
 /// The columns whose values say what they are.
-const SELF_EXPLANATORY: &str =
-    "ack build data during index load persistence phase poller shape test trace workload";
+const SELF_EXPLANATORY: &str = "ack build data during events index load persistence phase phases poller shape test trace workload";
+
+/// The start of the columns of intervals in `results.csv`.
+pub(super) const OF_INTERVAL: &str = "interval_";
 
 /// A longer value, such as a script, loses its middle.
 const LONGEST_VALUE: usize = 40;
@@ -88,9 +90,10 @@ pub(crate) fn identifier(name: &str) -> String {
     }
 }
 
-/// Whether the user means the column with this `name`, in either of its spellings.
+/// Whether the user means the column with this `name`, in any of its spellings.
 pub(super) fn is_meant(given: &str, name: &str) -> bool {
-    identifier(given) == identifier(name)
+    let (given, name) = (identifier(given), identifier(name));
+    given == name || given.strip_prefix(OF_INTERVAL) == Some(&name)
 }
 
 /// The value of a column as a position on an axis.
@@ -146,6 +149,12 @@ impl Style {
 
     pub(super) fn asks_for(&self, metric: &str) -> bool {
         self.y.iter().any(|given| is_meant(given, metric))
+    }
+
+    /// Those quantities of intervals that the user has asked for, in the user's order.
+    pub(super) fn asked_among<'a>(&self, labels: &[&'a str]) -> Vec<&'a str> {
+        let named = |given: &String| labels.iter().copied().find(|label| is_meant(given, label));
+        self.y.iter().filter_map(named).collect()
     }
 
     /// The label that the user has given to a column or a metric.
@@ -265,7 +274,8 @@ impl Style {
         let metrics = distinct(
             rows()
                 .flat_map(|row| &row.metrics)
-                .map(|one| one.label.as_str()),
+                .map(|one| one.label.as_str())
+                .chain(over_time::labels(rows().flat_map(|row| &row.over_time))),
         );
         let both = [&columns[..], &metrics].concat();
 
@@ -289,7 +299,7 @@ fn is_self_explanatory(column: &str) -> bool {
     SELF_EXPLANATORY.split(' ').any(|name| name == column)
 }
 
-fn abbreviated(value: &str) -> String {
+pub(super) fn abbreviated(value: &str) -> String {
     let letters = Vec::from_iter(value.chars());
     if letters.len() <= LONGEST_VALUE {
         return value.to_owned();

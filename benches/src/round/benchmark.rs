@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::{Round, SHARD};
 use crate::parameters::{Only, Parameter, Parameters, parameters};
 use crate::record::Section;
+use crate::record::over_time::{CPU, ERRORS, HIT_RATIO, MEMORY, P99, THROUGHPUT};
 use crate::report::Table;
 use crate::report::blocks::{self, Block};
 use crate::report::screen::Screen;
@@ -56,6 +57,8 @@ pub(crate) struct Benchmark {
     pub(crate) summary: Option<fn(&Section) -> Summary>,
     /// Its charts and tables.
     pub(crate) blocks: fn(&Section) -> Vec<Block>,
+    /// The quantities that its figure over time shows, as far as they occur.
+    pub(crate) over_time: &'static [&'static str],
     /// Further tables for `--export`, each with its name.
     pub(crate) exported: fn(&Section) -> Vec<(&'static str, Table)>,
     /// Does its own part of the migration of results of version 1.
@@ -85,6 +88,7 @@ impl Benchmark {
         screen: None,
         summary: None,
         blocks: blocks::standard,
+        over_time: &[THROUGHPUT, ERRORS, HIT_RATIO, P99, CPU, MEMORY],
         exported: |_| Vec::new(),
         upgrade: |_| (),
     };

@@ -60,9 +60,21 @@ impl Counters {
         counters
     }
 
+    /// The label and the value of each counter of a backend. A total is divided by the number of `seconds`.
+    pub(crate) fn per_second(&self, seconds: f64) -> impl Iterator<Item = (String, f64)> {
+        let totals = self
+            .totals
+            .iter()
+            .map(move |(name, total)| (words(name) + "/s", total / seconds));
+        totals.chain(
+            self.levels
+                .iter()
+                .map(|(name, level)| (words(name), *level)),
+        )
+    }
+
     /// Adds a column for each counter of a backend. A total is divided by the number of `requests`.
     pub(crate) fn put_backends(&self, row: &mut Row, requests: f64) {
-        let words = |name: &str| name.replace('_', " ");
         for (name, total) in &self.totals {
             row.put(COUNTER.named(words(name) + "/op"), total / requests);
         }
@@ -70,6 +82,10 @@ impl Counters {
             row.put(COUNTER.named(words(name)), *level);
         }
     }
+}
+
+fn words(name: &str) -> String {
+    name.replace('_', " ")
 }
 
 /// The numeric fields whose names begin with `prefix`, by the rest of their names, summed over all servers.

@@ -32,8 +32,8 @@ use crate::record::Row;
 pub(crate) struct Deployment {
     pub(crate) endpoint: Endpoint,
     /// One process for each shard; none for a remote server.
-    primaries: Vec<Server>,
-    replicas: Option<Replicas>,
+    pub(super) primaries: Vec<Server>,
+    pub(super) replicas: Option<Replicas>,
     _certificates: Option<Certificates>,
     _lease: Option<Lease>,
 }
@@ -207,13 +207,7 @@ impl Deployment {
         let result = work()?;
         let mut sum = Usage::default();
         for (after, before) in read()?.into_iter().zip(before) {
-            let used = after.since(before);
-            sum.cpu += used.cpu;
-            sum.main_thread += used.main_thread;
-            sum.user += used.user;
-            sum.system += used.system;
-            sum.children += used.children;
-            sum.sleeps += used.sleeps;
+            sum = sum.plus(after.since(before));
         }
         Ok((result, sum))
     }
@@ -304,7 +298,7 @@ fn primary(
 }
 
 /// The CPU times in `INFO cpu`. A child counts there only when it has ended.
-fn usage_in(info: &Fields) -> Usage {
+pub(crate) fn usage_in(info: &Fields) -> Usage {
     let seconds = |name| {
         info.field(name)
             .and_then(|text| text.parse().ok())

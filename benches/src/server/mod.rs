@@ -7,6 +7,7 @@
 pub(crate) mod ack;
 pub(crate) mod broker;
 mod cluster;
+mod control;
 mod counters;
 mod deployment;
 pub(crate) mod followers;
@@ -26,8 +27,9 @@ pub(crate) mod tls;
 pub(crate) mod variants;
 
 pub(crate) use self::ack::ACK;
+pub(crate) use self::control::{Action, Control};
 pub(crate) use self::counters::Counters;
-pub(crate) use self::deployment::Deployment;
+pub(crate) use self::deployment::{Deployment, usage_in};
 pub(crate) use self::lease::{Lease, TAKEOVER, ensure_all_restored};
 pub(crate) use self::pinning::{Cores, Demand, Pinning, on_cores};
 pub(crate) use self::process::Server;

@@ -86,6 +86,11 @@ impl Server {
         &self.node
     }
 
+    /// After a restart of the node, `process` is no longer its process.
+    pub(super) fn node_mut(&mut self) -> &mut Node {
+        &mut self.node
+    }
+
     pub(crate) fn directory(&self) -> &Path {
         self.node.dir()
     }

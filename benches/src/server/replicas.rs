@@ -39,9 +39,9 @@ pub(crate) struct Replicas {
     /// Empty if no server can follow the link.
     pub(crate) nodes: Vec<Node>,
     pub(super) of_primary: System,
-    of_replica: System,
+    pub(super) of_replica: System,
     count: usize,
-    route: Route,
+    pub(super) route: Route,
     is_linearizable: bool,
     network: Network,
     _emulated_broker: Option<Server>,

@@ -14,7 +14,7 @@ use dovetail_testkit::value::write_request;
 use super::application::{Action, Application, Step};
 use crate::compare::interrupt;
 use crate::load::{Client, ReplyCounts, key_name, value};
-use crate::record::ReplyLog;
+use crate::measure::IntervalLog;
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
@@ -48,7 +48,7 @@ pub(super) struct CacheLoad<'a> {
     cache_database: u32,
     selected: u32,
     pub(super) answered: Answered,
-    pub(super) log: ReplyLog,
+    pub(super) log: Option<IntervalLog>,
 }
 
 impl<'a> CacheLoad<'a> {
@@ -61,7 +61,7 @@ impl<'a> CacheLoad<'a> {
             cache_database: 1,
             selected: 0,
             answered: Answered::default(),
-            log: ReplyLog::default(),
+            log: None,
         }
     }
 
@@ -111,8 +111,10 @@ impl<'a> CacheLoad<'a> {
                 }
                 refills.extend(self.answered.count(step, &self.client.answer()?));
             }
-            let now = Instant::now();
-            self.log.note(now, now - sent, batch.len() as u64);
+            if let Some(log) = &mut self.log {
+                let now = Instant::now();
+                log.note(now, now - sent, batch.len() as u64, &ReplyCounts::default());
+            }
         }
         Ok(())
     }

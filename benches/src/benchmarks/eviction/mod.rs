@@ -31,7 +31,7 @@ use super::miss_ratio::{
 use crate::experiment::metrics::put_errors;
 use crate::experiment::replay;
 use crate::load::{Client, Endpoint};
-use crate::measure::Process;
+use crate::measure::{IntervalLog, Process};
 use crate::parameters::{
     Only, Parameter, Parameters, Role, Scenario, owned, parameters, values_of,
 };
@@ -708,9 +708,7 @@ fn measure(
     if let Some(db) = setup.database {
         load.separate_cache(application, db);
     }
-    if trial.is_first {
-        load.log.start();
-    }
+    load.log = trial.is_first.then(IntervalLog::of_unknown_length);
     let (begin, before) = (Instant::now(), usage()?);
     load.send(warm_up, rate)?;
     (load.answered.lookups, load.answered.hits) = (0, 0);
@@ -725,7 +723,11 @@ fn measure(
     } else {
         &warmed_up
     };
-    row.over_time = load.log.finish(begin, events);
+    row.over_time.extend(
+        load.log
+            .take()
+            .map(|log| log.finish(Instant::now(), events)),
+    );
     let answered = load.finish()?;
 
     let hit_ratio = 100.0 * answered.hits as f64 / answered.lookups as f64;

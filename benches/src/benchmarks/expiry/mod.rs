@@ -14,12 +14,13 @@ use anyhow::{Result, bail};
 use dovetail_testkit::value::write_request;
 
 use self::schedule::{Clock, Schedule, unix_ms};
-pub(crate) use self::watch::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
+pub(crate) use self::watch::{DELETED, PREEMPTED, STALE, STALL};
 use self::watch::{PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
 use crate::load::{Client, key_name, value};
 use crate::parameters::{Parameter, Role, parameters};
-use crate::record::{Metric, Row, Unit};
+use crate::record::over_time::{Interval, MAX, OverTime};
+use crate::record::{Metric, Row, Section, Unit};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::Server;
 
@@ -27,13 +28,37 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     name: "expiry",
     title: "Mass expiry",
     text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
-        after the last expire time; curves show the median round.",
+        after the last expire time; the figure over time shows the median round.",
     params: parameters![JITTER, KEYS, FIELDS, BYTES, SECONDS, CORES,],
     rounds: 5,
     measure: round,
     servers: "expiry-cycle=ordered,sampled",
+    over_time: &[MAX, watch::LEFT],
+    upgrade,
     ..Benchmark::DEFAULT
 };
+
+/// Earlier results have a curve with the slowest GET of each interval.
+fn upgrade(section: &mut Section) {
+    let interval = |(second, micros)| {
+        let mut interval = Interval::ending_at(second);
+        interval.put(MAX, micros);
+        interval
+    };
+    for row in &mut section.rows {
+        let curves = row
+            .curves
+            .extract_if(.., |curve| curve.plot.title == "max GET latency over time");
+        for (round, points) in (0..).zip(curves.flat_map(|curve| curve.rounds)) {
+            row.over_time.push(OverTime {
+                round,
+                start_second: points.first().map_or(0.0, |point| point.0),
+                intervals: points.into_iter().map(interval).collect(),
+                events: Vec::new(),
+            });
+        }
+    }
+}
 
 pub(crate) const JITTER: Parameter<Duration> = Parameter::new(
     "jitter",

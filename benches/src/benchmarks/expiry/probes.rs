@@ -1,4 +1,4 @@
-//! CPU cost and latency of single GETs ("probes"), as statistics and over time.
+//! CPU cost and latency of single GETs ("probes").
 //!
 //! The kernel updates the CPU time of a running thread only at clock ticks. If the server does not
 //! sleep, the value stays the same over many GETs and then jumps. So the cost of a GET is estimated
@@ -9,13 +9,9 @@
 use std::time::Duration;
 
 use crate::measure::Latencies;
-use crate::parameters::rounded_down;
 
 /// A GET gets no CPU value if the load generator waited for a core at least this long during it.
 const DISTURBED_WAIT_NS: u64 = 50_000;
-
-/// The most intervals in a timeline. When more are needed, neighbouring intervals are merged.
-const MAX_BUCKETS: usize = 800;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
@@ -91,52 +87,6 @@ impl Probes {
     }
 }
 
-/// The largest value in each interval of time. When there are too many intervals, neighbouring ones are merged,
-/// which doubles their length.
-#[derive(Clone, Debug)]
-pub(crate) struct Timeline {
-    /// The time at which the first interval begins, in seconds.
-    start_s: f64,
-    /// The length of an interval, in seconds.
-    bucket_s: f64,
-    largest: Vec<f64>,
-}
-
-impl Timeline {
-    /// An empty timeline with intervals of `bucket_s` seconds.
-    pub(crate) fn new(start_s: f64, bucket_s: f64) -> Self {
-        Self {
-            start_s,
-            bucket_s,
-            largest: Vec::with_capacity(MAX_BUCKETS),
-        }
-    }
-
-    /// Adds a value, which must not be negative.
-    pub(crate) fn add(&mut self, at: f64, value: f64) {
-        let bucket = |length: f64| rounded_down((at - self.start_s) / length) as usize;
-        while bucket(self.bucket_s) >= MAX_BUCKETS {
-            let larger = |pair: &[f64]| pair.iter().copied().fold(0.0, f64::max);
-            self.largest = self.largest.chunks(2).map(larger).collect();
-            self.bucket_s *= 2.0;
-        }
-        let bucket = bucket(self.bucket_s);
-        if self.largest.len() <= bucket {
-            self.largest.resize(bucket + 1, 0.0);
-        }
-        self.largest[bucket] = self.largest[bucket].max(value);
-    }
-
-    /// The largest value of each interval that is not empty, with the time at the middle of the interval.
-    pub(crate) fn points(&self) -> Vec<(f64, f64)> {
-        let points = self.largest.iter().enumerate();
-        points
-            .filter(|(_, value)| **value > 0.0)
-            .map(|(bucket, &value)| (self.start_s + (bucket as f64 + 0.5) * self.bucket_s, value))
-            .collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,17 +139,5 @@ mod tests {
         assert_eq!((probes.count, probes.disturbed), (2, 1));
         assert!(probes.cpu.percentiles().max < 11.0);
         assert!(probes.wall.percentiles().max > 3_900.0);
-    }
-
-    #[test]
-    fn long_timeline_merges_parts_and_keeps_the_largest_value() {
-        let mut timeline = Timeline::new(-1.0, 0.5);
-        timeline.add(-1.0, 1.0);
-        timeline.add(9.2, 7.0);
-        assert_eq!(timeline.points(), [(-0.75, 1.0), (9.25, 7.0)]);
-        timeline.add(-1.0 + 0.5 * MAX_BUCKETS as f64, 2.0);
-        let points = timeline.points();
-        assert_eq!(points[..2], [(-0.5, 1.0), (9.5, 7.0)]);
-        assert_eq!(points.len(), 3);
     }
 }

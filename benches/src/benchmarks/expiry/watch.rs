@@ -5,19 +5,19 @@
 //! is sent together with a GET, on another connection. INFO memory is requested only between two
 //! GETs, and only after all keys are gone.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use dovetail_testkit::Value;
 
-use super::probes::{Probe, Probes, Timeline};
+use super::probes::{Probe, Probes};
 use super::schedule::{Clock, Schedule};
 use super::{FIELDS, SECONDS};
 use crate::benchmarks::common::KEYS;
 use crate::load::{Client, ReplyCounts};
-use crate::measure::{Process, ThreadClock, ThreadTimes};
+use crate::measure::{IntervalLog, Process, ThreadClock, ThreadTimes};
 use crate::parameters::Scenario;
-use crate::record::{Metric, Plot, Row, Unit};
+use crate::record::{Metric, Row, Unit};
 
 /// The key that the measured GETs read. It has no TTL.
 pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
@@ -38,8 +38,9 @@ const MOST_DELETED: Metric = Metric::detail("99% deleted", Unit::Seconds);
 const MEMORY_FREED: Metric = Metric::detail("memory freed", Unit::Seconds);
 const CPU_PER_KEY: Metric = Metric::detail("CPU time per key", Unit::Micros).labeled("CPU us/key");
 const NOT_DELETED: Metric = Metric::highest("not deleted", Unit::Number);
-/// The title of the curve with the slowest GET of each interval, in microseconds.
-pub(crate) const LATENCY_CURVE: &str = "max GET latency over time";
+/// The quantities of the figure over time, and its mark.
+pub(super) const LEFT: &str = "keys left";
+const FIRST_EXPIRY: &str = "first expire time";
 
 /// The time between two DBSIZE commands, and between two INFO commands, in seconds.
 const KEYS_EVERY_S: f64 = 0.01;
@@ -56,17 +57,12 @@ const MEMORY_TIMEOUT_TIMES: f64 = 10.0;
 /// The benchmark reports that most keys are gone once at most this share of them is left.
 const KEYS_LEFT: f64 = 0.01;
 
-/// The initial length of an interval in the timeline of latencies, in seconds.
-const TIMELINE_BUCKET_S: f64 = 0.01;
+/// The length of an interval, until there are too many.
+const INTERVAL: Duration = Duration::from_millis(10);
+const MOST_INTERVALS: usize = 400;
 
 /// A row gets a warning if the load generator had to wait for a core during more than this share of the GETs.
 const DISTURBED: f64 = 0.02;
-/// Replaces a count of zero keys in a chart, because a logarithmic scale cannot show zero.
-const NO_KEY: f64 = 1e-9;
-
-/// The linear chart ends at `SHOWN * t + SHOWN_S` seconds, where `t` is the time at which most keys are gone.
-const SHOWN: f64 = 1.2;
-const SHOWN_S: f64 = 0.5;
 
 /// Sends GETs and records their results. Times are in seconds since the first expire time.
 #[derive(Debug)]
@@ -87,9 +83,10 @@ pub(super) struct Watch {
     /// When DBSIZE was sent last.
     asked: f64,
     /// The number of remaining keys or hash fields over time.
-    left: Timeline,
-    /// The longest GETs over time, in microseconds.
-    longest: Timeline,
+    left: Vec<(f64, f64)>,
+    /// The GETs over time, and when that log begins.
+    log: IntervalLog,
+    start_s: f64,
 }
 
 impl Watch {
@@ -103,7 +100,7 @@ impl Watch {
         clock: Clock,
     ) -> Result<Self> {
         let margin_s = scenario.get(SECONDS).as_secs_f64();
-        let timeline = Timeline::new(-margin_s, TIMELINE_BUCKET_S);
+        let begin = Instant::now();
         Ok(Self {
             process,
             clocks: [process.busiest_thread()?, ThreadClock::of_this_thread()?],
@@ -116,8 +113,9 @@ impl Watch {
             items: f64::from(scenario.get(KEYS)),
             items_per_key: scenario.get(FIELDS).map_or(1.0, f64::from),
             asked: f64::NEG_INFINITY,
-            left: timeline.clone(),
-            longest: timeline,
+            left: Vec::new(),
+            log: IntervalLog::new(begin, INTERVAL, MOST_INTERVALS),
+            start_s: clock.at(begin),
         })
     }
 
@@ -182,25 +180,24 @@ impl Watch {
         if during.disturbed as f64 > DISTURBED * during.count as f64 {
             row.note("the load generator was preempted");
         }
-        self.draw_curves(row, SHOWN * most_gone.unwrap_or(time) + SHOWN_S);
-        Ok(())
-    }
 
-    fn draw_curves(&self, row: &mut Row, shown_until: f64) {
-        let plot = |title: &str, y: &str, is_log| Plot {
-            is_log,
-            ..Plot::new(title, "seconds since the first expire time", y)
-        };
-        let mut left = self.left.points();
-        let whole = plot("keys left until the end", "keys left", true);
-        row.draw_curve(&whole, false, left.clone());
-        left.retain(|&(at, _)| at <= shown_until);
-        row.draw_curve(&plot("keys left", "keys left", false), false, left);
-        let longest = Plot {
-            is_apart: true,
-            ..plot(LATENCY_CURVE, "latency, us", true)
-        };
-        row.draw_curve(&longest, false, self.longest.points());
+        let course = self
+            .log
+            .finish(Instant::now(), &[(self.clock.first, FIRST_EXPIRY)]);
+        let mut course = course.starting_at(self.start_s);
+        for interval in &mut course.intervals {
+            let known = self
+                .left
+                .partition_point(|&(second, _)| second <= interval.end_second);
+            interval.put(
+                LEFT,
+                self.left[..known]
+                    .last()
+                    .map_or(self.items, |latest| latest.1),
+            );
+        }
+        row.over_time.push(course);
+        Ok(())
     }
 
     /// Reads both clocks, so that earlier CPU time is not attributed to the next GET. Returns the CPU time of the
@@ -267,7 +264,8 @@ impl Watch {
             generator_wait_ns: self.last[1].since(earlier[1]).wait_ns,
         };
         let at = self.clock.at(answered);
-        self.longest.add(at, probe.wall.as_secs_f64() * 1e6);
+        self.log
+            .note(answered, probe.wall, 1, &ReplyCounts::default());
         probes.add(probe);
 
         if !sends_dbsize {
@@ -279,7 +277,7 @@ impl Watch {
         self.asked = self.clock.at(sent);
         // One key has no TTL: the one that the GETs read.
         let left = (keys - 1) as f64 * self.items_per_key;
-        self.left.add(at, left.max(NO_KEY));
+        self.left.push((at, left));
         Ok(Some((at, left)))
     }
 }

@@ -358,10 +358,11 @@ fn show_save(
         save(&mut client, command)?;
         Ok(vec![(begun_at, begins), (Instant::now(), ends)])
     });
-    row.over_time = clients.course_of(|clients| {
+    let course = clients.course_of(|clients| {
         let run = clients.run();
         run.and(saver.finish())
     })?;
+    row.over_time.extend(course);
     Ok(())
 }
 

@@ -151,7 +151,7 @@ fn show_course(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         Pace::Recorded(_) => {}
     }
 
-    row.over_time = running.course()?;
+    row.over_time.extend(running.course()?);
     Ok(())
 }
 

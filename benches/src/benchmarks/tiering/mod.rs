@@ -45,6 +45,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     rounds: 1,
     measure,
     servers: "cold=none,log server=dovetail",
+    over_time: soak::SHOWN,
     ..Benchmark::DEFAULT
 };
 

@@ -21,7 +21,8 @@ use crate::benchmarks::common::{BYTES, KEYS};
 use crate::load::{Client, Worker, key_name};
 use crate::measure::Latencies;
 use crate::plugins;
-use crate::record::{Metric, Plot, Row, Unit};
+use crate::record::over_time::{Interval, MAX, OverTime};
+use crate::record::{Metric, Row, Unit};
 use crate::report::print_text;
 use crate::round::Trial;
 use crate::server::{Kind, Server, System};
@@ -38,20 +39,18 @@ const PEAK_ON_DISK: Metric =
 /// The connections of the mix, and the requests that each sends together.
 const CONNECTIONS: u32 = 8;
 const PIPELINE: u32 = 4;
-/// The soak is divided into this many periods. Each is a point in the charts.
+/// The soak is divided into this many periods. Each is an interval of its course.
 const PERIODS: u32 = 60;
 /// Periods of at least this length are also printed when they end.
 const PRINTED: Duration = Duration::from_secs(5);
 /// GETs that wait this long are counted.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// The charts: the title and the vertical axis.
-const CHARTS: [(&str, &str); 4] = [
-    ("max hot GET latency", "ms"),
-    ("max control latency", "ms"),
-    ("peak memory", "RSS / maxmemory"),
-    ("space on disk", "GB"),
-];
+/// The quantities of the figure over time. The latencies of an interval are those of the hot GETs.
+pub(super) const SHOWN: &[&str] = &[MAX, CONTROL, RESIDENT, SPACE];
+const CONTROL: &str = "max of control, us";
+const RESIDENT: &str = "RSS / maxmemory";
+const SPACE: &str = "on disk, GB";
 
 /// Runs the soak for the parameter `duration`. Fails at the first wrong reply.
 pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
@@ -97,7 +96,7 @@ fn watch(
     let mut readers = start_readers()?;
     let begin = Instant::now();
     let mut all = [Latencies::default(), Latencies::default()];
-    let mut points = Vec::new();
+    let mut course = OverTime::default();
     for end in (1..=PERIODS).map(|number| period * number) {
         process.reset_peak()?;
         thread::sleep(end.saturating_sub(begin.elapsed()));
@@ -105,22 +104,35 @@ fn watch(
         // The next readers start first, so that no stall falls between two periods.
         let ended = std::mem::replace(&mut readers, start_readers()?).map(Worker::finish);
         let peak = of_maxmemory(trial, process.peak_resident_bytes()?);
-        let mut point = [0.0, 0.0, peak, server.space_of(FOLDER) as f64 / 1e9];
+        let space = server.space_of(FOLDER) as f64 / 1e9;
+        let mut interval = Interval::ending_at(end.as_secs_f64());
+        interval.put(RESIDENT, peak);
+        interval.put(SPACE, space);
+
+        let mut longest_us = [0.0; 2];
         for (index, samples) in ended.into_iter().enumerate() {
             let samples = samples?;
             samples.counts.ensure_found()?;
-            point[index] = samples.latencies().percentiles().max / 1e3;
-            all[index].add(&samples.latencies());
+            let latencies = samples.latencies();
+            if index == 0 {
+                interval.put_replies(
+                    latencies.histogram(),
+                    latencies.count() as f64 / period.as_secs_f64(),
+                );
+            }
+            longest_us[index] = latencies.percentiles().max;
+            all[index].add(&latencies);
         }
+        interval.put(CONTROL, longest_us[1]);
 
         if period >= PRINTED {
-            let [latency, stall, peak, space] = point;
+            let [latency, stall] = longest_us.map(|micros| micros / 1e3);
             print_text(&format!(
                 "{} s: max latency {latency:.1} ms, of the control {stall:.1} ms; {peak:.2} of maxmemory; {space:.2} GB on disk",
                 end.as_secs()
             ));
         }
-        points.push((end.as_secs_f64(), point));
+        course.intervals.push(interval);
         if mixes.iter().any(Worker::is_finished) {
             break;
         }
@@ -129,28 +141,22 @@ fn watch(
     for reader in readers {
         reader.finish()?;
     }
-    report(&points, &all, row);
+    report(course, &all, row);
     Ok(())
 }
 
-/// Adds the metrics and the charts. `points` has the end of each period, and its value for each of [`CHARTS`].
-fn report(points: &[(f64, [f64; 4])], [hot, control]: &[Latencies; 2], row: &mut Row) {
-    let values = |chart: usize| points.iter().map(move |(at, values)| (*at, values[chart]));
-    let most = |chart| values(chart).map(|point| point.1).fold(0.0, f64::max);
-    row.put(HOT_MAX, most(0));
-    row.put(CONTROL_MAX, most(1));
-    row.put(PEAK_MEMORY, most(2));
-    row.put(PEAK_ON_DISK, most(3));
+fn report(course: OverTime, [hot, control]: &[Latencies; 2], row: &mut Row) {
+    row.put(HOT_MAX, course.highest(MAX) / 1e3);
+    row.put(CONTROL_MAX, course.highest(CONTROL) / 1e3);
+    row.put(PEAK_MEMORY, course.highest(RESIDENT));
+    row.put(PEAK_ON_DISK, course.highest(SPACE));
     for (name, samples) in [("hot", hot), ("control", control)] {
         row.put(
             Metric::total(format!("{name} GETs >= 20 ms"), Unit::Number),
             samples.at_least(SLOW) as f64,
         );
     }
-    for (chart, (title, y)) in CHARTS.into_iter().enumerate() {
-        let plot = Plot::new(title, "seconds", y);
-        row.draw_curve(&plot, false, values(chart).collect());
-    }
+    row.over_time.push(course);
 }
 
 /// One connection of the mix. No other connection uses the same keys, so each reply can be predicted.

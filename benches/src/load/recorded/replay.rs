@@ -13,8 +13,7 @@ use super::{Action, CONTROL, Plan, Recording};
 use crate::load::connections::{Arrival, Connections, LONG_WAIT, Timestamps, ensure_answers};
 use crate::load::replies::Scanner;
 use crate::load::{Client, Endpoint, ReplyCounts};
-use crate::measure::{Latencies, Offer, Recorder, thread_cpu_ns};
-use crate::record::ReplyLog;
+use crate::measure::{IntervalLog, Latencies, Offer, Recorder, thread_cpu_ns};
 
 /// With this many steps in flight, the replay waits for replies, so that its buffers stay bounded.
 const MAX_IN_FLIGHT: usize = 100_000;
@@ -111,7 +110,7 @@ pub(crate) struct Replay {
     failed: u64,
     /// The share of the recorded pace that the last run has reached, if it was a sample whose clients wait for their replies.
     pub(crate) reached_pace: Option<f64>,
-    pub(crate) log: ReplyLog,
+    pub(crate) log: Option<IntervalLog>,
 }
 
 impl Replay {
@@ -154,7 +153,7 @@ impl Replay {
             control_error: None,
             failed: 0,
             reached_pace: None,
-            log: ReplyLog::default(),
+            log: None,
         };
         replay.ask_for_ids()?;
         if plan.clients == Clients::AsRecorded {
@@ -406,7 +405,9 @@ impl Replay {
                 let command = usize::from(step.action == Action::Write);
                 let latency = arrived - start;
                 recorder.record(command, latency, 1);
-                self.log.note(now, latency, 1);
+                if let Some(log) = &mut self.log {
+                    log.note(now, latency, 1, &recorder.counts);
+                }
             }
         }
         Ok(())
