@@ -12,6 +12,7 @@ use crate::experiment::parameters::{
     ARRIVALS, BYTES_OR_RANGE, CLIENTS, DISTRIBUTION, KEYS, OF_GENERATOR, PIPELINE, RATE, SECONDS,
     SHARED, SPEED, WORKLOAD, fitted, need,
 };
+use crate::experiment::search::{LIMIT, PERCENTILE};
 use crate::experiment::{Experiment, WARM_UP, measure_round, phases};
 use crate::load::{Limit, Pace};
 use crate::parameters::{Scenario, parameters};
@@ -28,6 +29,8 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     params: parameters![
         WORKLOAD,
         RATE.with_help("offered load in requests per second; by default a ladder up to saturation"),
+        LIMIT,
+        PERCENTILE,
         ARRIVALS,
         SPEED.with_default("1"),
         CLIENTS,
@@ -74,7 +77,10 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn lacks_rate(scenario: &Scenario) -> bool {
-    !scenario.has(RATE) && !scenario.has(SPEED) && !phases::have_rates(scenario)
+    !scenario.has(RATE)
+        && !scenario.has(SPEED)
+        && !scenario.has(LIMIT)
+        && !phases::have_rates(scenario)
 }
 
 /// Those of the `chosen` scenarios that add a rate to `scenario`.

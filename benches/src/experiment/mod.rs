@@ -17,6 +17,7 @@ pub(crate) mod parameters;
 pub(crate) mod phases;
 pub(crate) mod replay;
 mod samples;
+pub(crate) mod search;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -78,6 +79,9 @@ pub(crate) fn measure_round(round: &mut Round) -> Result<()> {
 
 /// Measures a row. An open loop in which the generator has stalled is repeated, again from the declared data.
 fn measure(trial: Trial<'_>, slot: &mut Option<Experiment>, row: &mut Row) -> Result<()> {
+    if let Some(limit) = trial.get(search::LIMIT) {
+        return search::measure(trial, slot, limit, row);
+    }
     if let Some(experiment) = slot
         && over_time::is_asked(trial.scenario)
     {

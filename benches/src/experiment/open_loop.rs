@@ -17,7 +17,7 @@ const ESSENTIAL: usize = 3;
 /// Those of each command of a mix.
 const OF_COMMANDS: [f64; 2] = [50.0, 99.0];
 /// A percentile needs this many samples beyond it.
-const SAMPLES_BEYOND: f64 = 10.0;
+pub(super) const SAMPLES_BEYOND: f64 = 10.0;
 /// The generator spoils a percentile if the same percentile of its own lag is more than this share of it.
 const MAX_LAG_SHARE: f64 = 0.5;
 /// A run is invalid if the generator had no core for more than this share of the time.

@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::over_time::{self, OVER_TIME};
 use super::phases::{self, PHASES};
+use super::search::{LIMIT, PERCENTILE};
 use crate::load::recorded::Plan;
 use crate::load::workload::{self, Traffic};
 use crate::load::{
@@ -248,6 +249,8 @@ fn fit(scenario: &Scenario) -> Scenario {
             REQUESTS,
             WARM_UP,
             PHASES,
+            LIMIT,
+            PERCENTILE,
             CLIENT_THREADS,
             COMPRESSIBILITY,
             SYSCALLS,
@@ -270,8 +273,9 @@ pub(crate) fn need(params: &Parameters, param: &str, value: &str) -> Option<Stri
         return None;
     }
     let is_given = |other: &&Parameter| !values_of(params, other.name).is_empty();
-    if [REQUESTS.name, SYSCALLS.name].contains(&param)
-        && let Some(other) = OVER_TIME.iter().find(is_given)
+    let own_ways = OVER_TIME.iter().chain(const { &[LIMIT.untyped()] });
+    if [REQUESTS.name, SYSCALLS.name, LIMIT.name].contains(&param)
+        && let Some(other) = own_ways.filter(|other| other.name != param).find(is_given)
     {
         return Some(format!("a run without {}", other.name));
     }

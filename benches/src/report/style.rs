@@ -46,6 +46,7 @@ const TITLES: &[(&str, &str, &str)] = &[
     ("duration", "duration", "s"), ("fields", "fields per hash", ""), ("handshakes", "handshakes", ""),
     ("hz", "timer frequency", "Hz"), ("idle", "idle connections", ""), ("io-threads", "I/O threads", ""),
     ("items", "items", ""), ("jitter", "TTL jitter", "s"), ("keys", "keys", ""), ("length", "elements", ""),
+    ("latency-limit", "latency limit", "ms"),
     ("locks", "locks", ""), ("machine", "machine", ""), ("maxmemory", "memory limit", "bytes"), ("memory", "memory", "bytes"),
     ("missed", "missed writes", "bytes"), ("pause", "pause", "ms"), ("period", "save period", "s"),
     ("permanent", "permanent keys", "%"), ("pipeline", "pipeline depth", ""), ("quiet", "quiet time", "s"),
