@@ -95,15 +95,17 @@ fn files_with_conditions(record: &Record, section: &Section) -> Vec<File> {
 
 /// The warning that the figure with this title needs, if any.
 fn stamp_of(record: &Record, section: &Section, title: &str) -> Option<&'static str> {
-    if record.build_warning().is_some() {
-        return Some("UNOPTIMIZED BUILD");
-    }
     // Other programs cannot change a simulated miss ratio.
-    section.load_warning()?;
     let mut metrics = section.rows.iter().flat_map(|row| &row.metrics);
-    let is_timed = !section.is_sweep()
-        || metrics.any(|one| title.starts_with(&one.label) && one.unit().is_time());
-    is_timed.then_some("DISTURBED RUN")
+    let is_disturbed = section.load_warning().is_some()
+        && (!section.is_sweep()
+            || metrics.any(|one| title.starts_with(&one.label) && one.unit().is_time()));
+    match (record.build_warning(), is_disturbed) {
+        (Some(_), true) => Some("UNOPTIMIZED BUILD, DISTURBED RUN"),
+        (Some(_), false) => Some("UNOPTIMIZED BUILD"),
+        (None, true) => Some("DISTURBED RUN"),
+        (None, false) => None,
+    }
 }
 
 /// Writes a file. A figure in SVG also gets a PDF file of the same name.
@@ -317,7 +319,9 @@ mod tests {
 
     #[test]
     fn files_of_an_unoptimized_build_or_a_disturbed_run_are_marked() {
-        for (is_unoptimized, is_disturbed) in [(false, false), (true, false), (false, true)] {
+        for (is_unoptimized, is_disturbed) in
+            [(false, false), (true, false), (false, true), (true, true)]
+        {
             let mut record = Record::default();
             record.machine.is_unoptimized = is_unoptimized;
             let section = Section {
