@@ -26,7 +26,7 @@ const EPSILON: f64 = 1e-9;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Axis {
-    /// The title. A unit follows the last comma.
+    /// The title. A unit follows the last comma. A title in double quotes is shown as it is, without them.
     pub(crate) title: String,
     /// Whether the axis is logarithmic. It shows 0 only if it begins there: a little before the next marked value.
     pub(crate) is_log: bool,
@@ -81,6 +81,9 @@ impl Axis {
 
     /// The title as a figure shows it: "hit ratio, %" becomes "Hit ratio (%)".
     pub(crate) fn shown_title(&self) -> String {
+        if let Some(text) = self.title.strip_circumfix('"', '"') {
+            return text.to_owned();
+        }
         match self.title.rsplit_once(", ") {
             Some((name, unit)) if !self.title.contains('(') => capital(&format!("{name} ({unit})")),
             _ => capital(&self.title),
@@ -289,9 +292,15 @@ mod tests {
 
     #[test]
     fn unit_is_shown_in_parentheses() {
-        let shown = |title| Axis::from_zero(title, []).shown_title();
+        let shown = |title: &str| Axis::from_zero(title, []).shown_title();
         assert_eq!(shown("hit ratio, %"), "Hit ratio (%)");
         assert_eq!(shown("clients"), "Clients");
+
+        let style = crate::report::style::style("--label io-threads=io-threads(n)");
+        assert_eq!(
+            shown(&style.axis_title("io-threads", None)),
+            "io-threads(n)"
+        );
     }
 
     #[test]

@@ -62,8 +62,8 @@ impl Block {
         let style = section.style();
         let mut block = Self::of_comparison(comparison);
         block.exact = Some(exact_values(comparison, section, common));
-        if let Some(label) = style.label_of(&comparison.label) {
-            label.clone_into(&mut block.axis);
+        if let Some(label) = style.axis_label(&comparison.label) {
+            block.axis = label;
         }
         match curves::of_scenarios(comparison, &style) {
             Some(charts) => block.charts = charts,

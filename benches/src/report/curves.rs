@@ -291,9 +291,8 @@ fn partly_dotted(mut solid: Series, is_dotted: &[bool]) -> Vec<Series> {
 
 /// The vertical axis. It is logarithmic if the metric asks for that, or is a time with a wide range.
 fn axis_of(comparison: &Comparison, series: &[Series], style: &Style) -> Axis {
-    let title = style
-        .label_of(&comparison.label)
-        .unwrap_or(&comparison.label);
+    let given = style.axis_label(&comparison.label);
+    let title = given.as_ref().unwrap_or(&comparison.label);
     let values = drawn_values(series);
     let Stats { low, high, .. } = Stats::of(values.iter().copied());
     let is_wide = comparison.unit.is_time() && high >= WIDE_RANGE * low;
@@ -721,8 +720,8 @@ mod tests {
         let cases: [(&str, &[&str]); 3] = [
             ("", &["delay 0, by io-threads | I/O threads | no TLS (3); TLS (3)", "delay 5, by io-threads | I/O threads | no TLS (3); TLS (3)"]),
             ("--x io_threads --lines delay --panels tls --label io-threads=Threads", &[
-                "no | Threads | one-way delay 0 ms (3); one-way delay 5 ms (3)",
-                "yes | Threads | one-way delay 0 ms (3); one-way delay 5 ms (3)"]),
+                "no | \"Threads\" | one-way delay 0 ms (3); one-way delay 5 ms (3)",
+                "yes | \"Threads\" | one-way delay 0 ms (3); one-way delay 5 ms (3)"]),
             ("--x delay --panels io-threads", &[
                 "io-threads 1 | one-way delay, ms | no TLS (2); TLS (2)", "io-threads 2 | one-way delay, ms | no TLS (2); TLS (2)",
                 "io-threads 4 | one-way delay, ms | no TLS (2); TLS (2)"]),

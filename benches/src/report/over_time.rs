@@ -167,7 +167,8 @@ fn axis_of(label: &str, series: &[Series], style: &Style) -> Axis {
         .flat_map(|line| &line.points)
         .map(|point| point.1);
     let values = values.filter(|value| !value.is_nan());
-    let given = style.label_of(label);
+    let given = style.axis_label(label);
+    let given = given.as_deref();
     match label.strip_suffix(", us") {
         Some(title) => Axis::logarithmic(
             given.unwrap_or(title),

@@ -159,10 +159,15 @@ impl Style {
     }
 
     /// The label that the user has given to a column or a metric.
-    pub(super) fn label_of(&self, column: &str) -> Option<&str> {
+    fn label_of(&self, column: &str) -> Option<&str> {
         let mut labels = self.labels.iter();
         let found = labels.rfind(|(key, _)| !key.contains(':') && is_meant(key, column));
         found.map(|(_, label)| label.as_str())
+    }
+
+    /// That label as the title of an axis, which must show it exactly as the user has written it.
+    pub(super) fn axis_label(&self, column: &str) -> Option<String> {
+        self.label_of(column).map(|label| format!("\"{label}\""))
     }
 
     fn title_and_unit(&self, column: &str) -> Option<(&'static str, &'static str)> {
@@ -175,8 +180,8 @@ impl Style {
 
     /// The title of an axis that shows `column`. `unit` is that of its values, if they have been written with one.
     pub(super) fn axis_title(&self, column: &str, unit: Option<&str>) -> String {
-        if let Some(label) = self.label_of(column) {
-            return label.to_owned();
+        if let Some(label) = self.axis_label(column) {
+            return label;
         }
         let (title, usual) = match self.title_and_unit(column) {
             Some((title, usual)) => (title.to_owned(), usual),
