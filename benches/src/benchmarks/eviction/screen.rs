@@ -362,6 +362,12 @@ impl<'a> Advisor<'a> {
         let first = &self.rows[0];
         let is_recording = first.scenario.get(WORKLOAD).is_some();
         let Some(safe) = self.choose(|row| row.has_note(PROTECTS) && !has(row, LOST)) else {
+            if !is_measured(NO_EVICTION) {
+                return Advice::without_verdict(format!(
+                    "No verdict, because none of these policies protects the other keys, and {NO_EVICTION} was not measured. \
+                     Leave out policy=, or add {NO_EVICTION} to it."
+                ));
+            }
             return self.no_eviction(
                 "none of these policies both takes every write and protects the other keys. To let the cache evict, give it a \
                  server of its own.",
@@ -569,6 +575,12 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("volatile-lru 9.0 % possible"), "{text}");
+
+        let text = text_of(DECLARED, None, &[rows[1], ("allkeys-lru", 8.0, 0.0, &[])]);
+        assert!(
+            text.contains("noeviction was not measured") && !text.contains("Use noeviction"),
+            "{text}"
+        );
     }
 
     #[test]
