@@ -78,8 +78,8 @@ const SOAK_TIME: Parameter<Duration> = Parameter::new("duration", "5", "seconds 
     .with_role(Role::Setting);
 
 choice! {
-    /// The phases, in the order in which they run. This order needs the least space on the disk. Only the last phase
-    /// changes the values of the keys.
+    /// The phases, in the order in which they run. This order needs the least space on the disk. Only the last two
+    /// write the values of the keys.
     enum Phase {
         Fill = "fill",
         Hot = "hot",
@@ -92,14 +92,14 @@ choice! {
     }
 }
 
-/// Runs all phases on each filled server, and relates the reads to those without a store.
+/// Runs the phases on filled servers, and relates the reads to those without a store.
 fn measure(round: &mut Round) -> Result<()> {
     order_phases(round);
     let mut disk = Disk::default();
-    // The phases have a fixed order, and no phase follows the one that changes values.
+    // A resumed sweep may skip any phase, so none must depend on what an earlier one has written.
     round.measure_reusing(
         Filled::start,
-        |_| true,
+        |trial| !matches!(trial.get(PHASE), Phase::Replace | Phase::Soak),
         |trial, filled, row| measure_phase(trial, filled, &mut disk, row),
     )?;
 
