@@ -38,6 +38,13 @@ impl Lab {
         fs::read_to_string(self.0.path().join(name)).unwrap_or_default()
     }
 
+    fn edit(&self, change: impl Fn(&str) -> String) -> Result<()> {
+        Ok(fs::write(
+            self.0.path().join("out.json"),
+            change(&self.read("out.json")),
+        )?)
+    }
+
     /// The standard output.
     fn run(&self, line: &str) -> Result<String> {
         let output = self.command(line).output()?;
@@ -149,6 +156,97 @@ fn new_value_adds_only_its_rows_and_no_row_is_lost() -> Result<()> {
 
     assert_eq!(cells(&table("clients=1 hz=10 --seed 2")?, "run"), ["1"]);
     assert_eq!(lab.table("compare out.json.old")?.len(), 4);
+    Ok(())
+}
+
+#[test]
+fn rows_that_a_command_hides_are_shown_and_kept_with_their_settings() -> Result<()> {
+    let lab = Lab::new()?;
+    let run = |values: &str| lab.run(&format!("{REQUESTS} {values} --rounds 1 --json out.json"));
+    run("hz=10,20")?;
+    run("databases=10,20")?;
+    let all = lab.table("compare out.json")?;
+    assert_eq!(
+        sorted(cells(&all, "hz databases")),
+        [" 10", " 20", "10 ", "20 "]
+    );
+    assert!(all.iter().all(|line| !line["server_build"].is_empty()));
+
+    let screen = run("hz=10,20")?;
+    assert!(
+        screen.contains(": hz 10, ") && screen.contains(": hz 20, "),
+        "{screen}"
+    );
+    run("hz=30 out.json")?;
+    assert_eq!(lab.table("compare out.json")?.len(), 5);
+    Ok(())
+}
+
+#[test]
+fn each_replaced_file_gets_a_copy_of_its_own() -> Result<()> {
+    let lab = Lab::new()?;
+    for (number, file) in [(1, "out"), (2, "out"), (3, "out"), (4, "other")] {
+        lab.run(&format!(
+            "{REQUESTS} clients={number} --seed {number} --rounds 1 --json {file}.json"
+        ))?;
+    }
+    for _ in 0..2 {
+        lab.run("compare other.json --json out.json")?;
+    }
+    for (ending, clients) in [(".old", "1"), (".old2", "2"), (".old3", "3"), ("", "4")] {
+        assert_eq!(
+            cells(&lab.table(&format!("compare out.json{ending}"))?, "clients"),
+            [clients]
+        );
+    }
+    assert!(lab.read("out.json.old4").is_empty());
+    Ok(())
+}
+
+#[test]
+fn cpu_times_of_another_machine_stay_in_a_copy() -> Result<()> {
+    let lab = Lab::new()?;
+    let line = |policies| {
+        format!("{SIMULATION} policy={policies} baselines=none --rounds 1 --json out.json")
+    };
+    lab.run(&line("lru"))?;
+    lab.edit(|text| text.replace("\"kernel\":\"", "\"kernel\":\"0"))?;
+    lab.run(&line("lru,sieve"))?;
+    let has_times = |file| lab.read(file).contains("\"nanos\"");
+    assert_eq!(["out.json", "out.json.old"].map(has_times), [false, true]);
+    Ok(())
+}
+
+#[test]
+fn results_of_a_replaced_server_can_be_compared_with_the_new_ones() -> Result<()> {
+    let lab = Lab::new()?;
+    let line = format!("{REQUESTS} --rounds 1 --json out.json");
+    lab.run(&line)?;
+    lab.edit(|text| {
+        let text = text.replace("\"server=dovetail\":\"", "\"server=dovetail\":\"0");
+        text.replace("\"build\":\"", "\"build\":\"0")
+    })?;
+    lab.run(&line)?;
+    assert_eq!(
+        cells(&lab.table("compare out.json.old out.json")?, "build"),
+        ["out.json.old", "out"]
+    );
+    Ok(())
+}
+
+#[test]
+fn same_command_measures_disturbed_rows_again() -> Result<()> {
+    let lab = Lab::new()?;
+    let line = format!("{REQUESTS} clients=1,2 --rounds 1 --json out.json");
+    lab.run(&line)?;
+    lab.edit(|text| {
+        let mut record: serde_json::Value = serde_json::from_str(text).expect("it is JSON");
+        for (row, load) in [(0, 0), (1, 90)] {
+            record["sections"][0]["rows"][row]["lines"][0]["other_load"] = load.into();
+        }
+        record.to_string()
+    })?;
+    assert_eq!(cells(&lab.table(&line)?, "clients run"), ["1 1", "2 2"]);
     Ok(())
 }
 

@@ -58,8 +58,7 @@ struct Job {
 /// round of the only section fails, or a remote server is not restored. Other errors are shown in the tables and on the page.
 pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let texts = args.params.iter().map(String::as_str);
-    let (files, texts): (Vec<&str>, Vec<&str>) =
-        texts.partition(|text| text.trim_suffix(".old").ends_with(".json") && !text.contains('='));
+    let (files, texts): (Vec<&str>, Vec<&str>) = texts.partition(|text| names_results(text));
     if let Some(path) = args.json.as_deref().filter(|path| path.is_file()) {
         // A file that cannot be read may still be replaced.
         let earlier = fs::read(path).unwrap_or_default();
@@ -71,10 +70,14 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 
     let mut parts = Vec::new();
     for file in files {
-        parts.push((file.to_owned(), Record::read_from(Path::new(file))?));
+        parts.push((
+            file.to_owned(),
+            Record::read_from(Path::new(file))?.with_spare_rows(),
+        ));
     }
 
-    let mut record = if texts.is_empty() && args.suite.is_none() && !parts.is_empty() {
+    let only_joins = texts.is_empty() && args.suite.is_none() && !parts.is_empty();
+    let mut record = if only_joins {
         effect::check_without_measuring(args)?;
         Record::join(parts)?
     } else {
@@ -97,7 +100,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     );
 
     if let Some(path) = &args.json {
-        record.write_to(path)?;
+        record.replace(path, !only_joins)?;
     }
     write_text(&args.page(), &overview::page(&record))?;
     print_text(&overview::text(&record, args.verbose));
@@ -109,6 +112,14 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     }
     ensure_all_restored()?;
     args.style.ensure_applies(&record)
+}
+
+/// Whether an argument names a file of `--json`, or one of its copies such as `run.json.old2`.
+fn names_results(text: &str) -> bool {
+    let original = text
+        .trim_end_matches(|letter: char| letter.is_ascii_digit())
+        .strip_suffix(".old");
+    original.unwrap_or(text).ends_with(".json") && !text.contains('=')
 }
 
 /// Joins the results of this run with `earlier` ones, which are the baseline if they come from another build.

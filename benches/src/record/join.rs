@@ -39,6 +39,7 @@ impl Record {
         }
 
         if builds.len() > 1 {
+            ensure_shards_of_one_build(&builds)?;
             for (name, record) in &mut builds {
                 record.mark_build(name.trim_suffix(".json"));
             }
@@ -117,10 +118,21 @@ impl Record {
         }
     }
 
+    fn shares_row_with(&self, other: &Self) -> bool {
+        let keys = |record: &Self| {
+            let sections = record.sections.iter();
+            let rows =
+                sections.flat_map(|one| one.rows.iter().map(|row| (one.name.clone(), row.key())));
+            rows.collect::<HashSet<_>>()
+        };
+        !keys(self).is_disjoint(&keys(other))
+    }
+
     fn add_part(&mut self, other: Self) -> Result<()> {
         let is_known = |id: &str| self.runs.iter().any(|run| run.id == id);
+        // A resumed sweep also lists the runs whose rows it has replaced.
         ensure!(
-            !other.runs.iter().any(|run| is_known(&run.id)),
+            !(other.runs.iter().any(|run| is_known(&run.id)) && self.shares_row_with(&other)),
             "its results are included already, and would count as further rounds"
         );
         let is_same_machine = self.machine.is_same(&other.machine);
@@ -233,6 +245,22 @@ impl Section {
             Vec::from_iter(row.scenario.pairs().map(rank))
         });
     }
+}
+
+/// Fails if the `builds` are really parts of one sweep. The same shards of two builds can be compared.
+fn ensure_shards_of_one_build(builds: &[(String, Record)]) -> Result<()> {
+    let mut parts: HashMap<u64, (&str, &[usize])> = HashMap::new();
+    for (name, record) in builds {
+        let shards = record.sections.iter().flat_map(|one| &one.coverage.shards);
+        for own in shards.filter(|own| own.numbers.len() < own.count) {
+            let (other, numbers) = *parts.entry(own.checksum).or_insert((name, &own.numbers));
+            ensure!(
+                other == name || *numbers == own.numbers,
+                "the build differs between the shards {other} and {name}: all jobs of a sweep need the same programs"
+            );
+        }
+    }
+    Ok(())
 }
 
 fn different<'a>(machines: impl Iterator<Item = &'a Machine>) -> Vec<&'a Machine> {
@@ -421,6 +449,23 @@ mod tests {
         .unwrap();
         assert_eq!(metrics(&all), [1, 1, 1]);
         assert!(all.sections[0].coverage.warnings()[0].starts_with("CPU times are left out"));
+    }
+
+    #[test]
+    fn shards_of_one_sweep_need_one_build() {
+        let shard = |number, build: &str| {
+            let mut part = record("epoll", &format!("keys={number}"));
+            part.systems[0].build = build.to_owned();
+            part.sections[0].coverage.shards = Some(crate::record::Shards {
+                numbers: vec![number],
+                count: 2,
+                checksum: 7,
+            });
+            part
+        };
+        let error = joined([shard(1, "a"), shard(2, "b")]).unwrap_err();
+        assert!(error.to_string().contains("the build differs"), "{error}");
+        joined([shard(1, "a"), shard(2, "b"), shard(2, "a"), shard(1, "b")]).unwrap();
     }
 
     #[test]

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, bail};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::row::{self, Key, Line};
-use super::{Metric, Record, Row, Section, Settings};
+use super::{Metric, Record, Row, Run, Section};
 use crate::report::print_aside;
 use crate::server::SystemVersion;
 use crate::server::variants::SERVER;
@@ -30,10 +30,17 @@ const SAVE_PAUSE_FACTOR: u32 = 20;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Spare {
     #[serde(serialize_with = "as_list", deserialize_with = "by_key")]
-    rows: BTreeMap<Key, Row>,
+    rows: BTreeMap<Key, SpareRow>,
     traces: Vec<TraceStats>,
     systems: Vec<SystemVersion>,
-    settings: Settings,
+}
+
+/// Rows of different commands can have the same name, so each keeps the directives of its server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct SpareRow {
+    #[serde(flatten)]
+    row: Row,
+    directives: Option<BTreeMap<String, String>>,
 }
 
 impl Spare {
@@ -42,13 +49,16 @@ impl Spare {
     }
 }
 
-fn as_list<S: Serializer>(rows: &BTreeMap<Key, Row>, json: S) -> Result<S::Ok, S::Error> {
+fn as_list<S: Serializer>(rows: &BTreeMap<Key, SpareRow>, json: S) -> Result<S::Ok, S::Error> {
     json.collect_seq(rows.values())
 }
 
-fn by_key<'de, D: Deserializer<'de>>(json: D) -> Result<BTreeMap<Key, Row>, D::Error> {
-    let rows = Vec::<Row>::deserialize(json)?;
-    Ok(rows.into_iter().map(|row| (row.key(), row)).collect())
+fn by_key<'de, D: Deserializer<'de>>(json: D) -> Result<BTreeMap<Key, SpareRow>, D::Error> {
+    let rows = Vec::<SpareRow>::deserialize(json)?;
+    Ok(rows
+        .into_iter()
+        .map(|spare| (spare.row.key(), spare))
+        .collect())
 }
 
 #[derive(Debug, Default)]
@@ -96,14 +106,14 @@ impl Notebook {
         // A file that has no results is replaced.
         let earlier = Record::read_from(path).unwrap_or_default();
 
-        let (mut is_resumed, mut needs_copy) = (false, false);
+        let (mut is_resumed, mut needs_copy, mut was_disturbed) = (false, false, false);
         let mut sections = self
             .record
             .sections
             .iter_mut()
             .map(Some)
             .collect::<Vec<_>>();
-        for old in earlier.sections {
+        for mut old in earlier.sections {
             let is_same = |own: &mut &mut Section| {
                 let mut inputs = own.inputs.iter();
                 own.name == old.name
@@ -111,6 +121,7 @@ impl Notebook {
             };
             match sections.iter_mut().find_map(|own| own.take_if(is_same)) {
                 Some(own) => {
+                    was_disturbed |= old.drop_disturbed(&own.command);
                     own.take_over(old, &earlier.systems);
                     is_resumed = true;
                 }
@@ -127,9 +138,12 @@ impl Notebook {
                 path.display()
             ));
         }
+        if was_disturbed {
+            print_aside("Other programs have disturbed some rows, so these are measured again.");
+        }
         self.file = Some(ResultFile {
             path: path.to_owned(),
-            needs_copy,
+            needs_copy: needs_copy || was_disturbed,
             next_save: Instant::now(),
             _lock: lock,
         });
@@ -155,11 +169,16 @@ impl Notebook {
         }
 
         let spare = &mut section.spare;
-        let depends = |_: &Key, row: &mut Row| match column {
+        let depends = |_: &Key, SpareRow { row, .. }: &mut SpareRow| match column {
             SERVER => row.server == value,
             _ => row.scenario.given(column) == Some(value),
         };
-        let outdated = Vec::from_iter(spare.rows.extract_if(.., depends).map(|(_, row)| row));
+        let outdated = Vec::from_iter(
+            spare
+                .rows
+                .extract_if(.., depends)
+                .map(|(_, spare)| spare.row),
+        );
         if column == SERVER {
             spare
                 .systems
@@ -178,7 +197,7 @@ impl Notebook {
         let key = asked.key();
         let spare = self.section().spare.rows.remove(&key);
         let index = match spare {
-            Some(row) => Some(self.take_over(row, &asked.system)),
+            Some(spare) => Some(self.take_over(spare, &asked.system)),
             None => self.slot(key).index,
         };
         index.map_or(&[], |index| {
@@ -202,27 +221,11 @@ impl Notebook {
     }
 
     /// Makes a spare row one of the results, under today's `name`. Returns its index.
-    fn take_over(&mut self, mut row: Row, name: &str) -> usize {
+    fn take_over(&mut self, spare: SpareRow, name: &str) -> usize {
         let Record {
             systems, sections, ..
         } = &mut self.record;
-        let section = &mut sections[self.current];
-        let version = section
-            .spare
-            .systems
-            .iter()
-            .find(|one| one.name == row.system);
-        if let Some(version) = version.filter(|_| systems.iter().all(|one| one.name != name)) {
-            systems.push(SystemVersion {
-                name: name.to_owned(),
-                ..version.clone()
-            });
-        }
-        if let Some(directives) = section.spare.settings.of(&row.system) {
-            section.settings.add(name.to_owned(), directives.clone());
-        }
-
-        name.clone_into(&mut row.system);
+        let row = sections[self.current].adopt(spare, name, systems);
         self.taken_over += row.lines.len();
         self.add_lines(row)
     }
@@ -279,14 +282,12 @@ impl Notebook {
     pub(crate) fn note_load(&mut self, rounds: &Range<u32>, percent: Option<f64>) {
         let run = self.record.runs.len().saturating_sub(1);
         let section = self.section();
-        let mut loads = BTreeMap::new();
         for line in section.rows.iter_mut().flat_map(|row| &mut row.lines) {
             if line.run == run && rounds.contains(&line.round) {
                 line.other_load = percent;
             }
-            loads.extend(line.other_load.map(|load| ((line.round, line.run), load)));
         }
-        section.other_load = loads.into_values().collect();
+        section.collect_loads();
     }
 
     /// Puts the rows of the section into the order in which they were asked for.
@@ -354,7 +355,7 @@ impl Notebook {
                 .sum();
             if spare > 0 {
                 print_aside(&format!(
-                    "{path} keeps {spare} rows that this command does not ask for. Name their values to see them."
+                    "{path} keeps {spare} rows that this command does not ask for. `compare` shows all."
                 ));
             }
         }
@@ -367,12 +368,106 @@ impl Notebook {
     }
 }
 
+impl Record {
+    /// Makes results of all rows that the last command has not asked for.
+    pub(crate) fn with_spare_rows(mut self) -> Self {
+        for section in self.sections.iter_mut().filter(|one| !one.spare.is_empty()) {
+            let named = section
+                .rows
+                .iter()
+                .map(|row| (row.system.clone(), row.system_columns()));
+            let mut systems = HashMap::<_, _>::from_iter(named);
+            for spare in std::mem::take(&mut section.spare.rows).into_values() {
+                let (row, columns) = (&spare.row, spare.row.system_columns());
+                let name =
+                    if *systems.entry(row.system.clone()).or_insert(columns.clone()) == columns {
+                        row.system.clone()
+                    } else {
+                        format!("{} {}", row.server, row.settings)
+                    };
+                let row = section.adopt(spare, &name, &mut self.systems);
+                section.rows.push(row);
+            }
+
+            let mut traces = std::mem::take(&mut section.spare.traces);
+            traces.retain(|stats| {
+                section
+                    .traces
+                    .iter()
+                    .all(|known| known.trace != stats.trace)
+            });
+            section.traces.extend(traces);
+            section.collect_loads();
+        }
+        self
+    }
+
+    /// Writes the finished results. If that would lose some of those that the file has, it is copied first.
+    pub(crate) fn replace(&self, path: &Path, is_resumed: bool) -> Result<()> {
+        let lacks_times = self
+            .sections
+            .iter()
+            .any(|one| one.coverage.has_several_machines);
+        let may_lose = (lacks_times || !is_resumed) && path.is_file();
+        if may_lose && let Ok(earlier) = Self::read_from(path) {
+            let is_included = |old: &Run| self.runs.iter().any(|run| run.id == old.id);
+            let rows = earlier.sections.iter().flat_map(|section| &section.rows);
+            let has_times = rows
+                .flat_map(|row| &row.metrics)
+                .any(|metric| metric.unit().is_time());
+            if (lacks_times && has_times) || !earlier.runs.iter().all(is_included) {
+                copy_aside(path)?;
+            }
+        }
+        self.write_to(path)
+    }
+}
+
 impl Section {
+    /// Gives a spare row its `name`, and notes the version and the directives of its server under that.
+    fn adopt(&mut self, spare: SpareRow, name: &str, systems: &mut Vec<SystemVersion>) -> Row {
+        let SpareRow {
+            mut row,
+            directives,
+        } = spare;
+        let version = self.spare.systems.iter().find(|one| one.name == row.system);
+        if let Some(version) = version.filter(|_| systems.iter().all(|one| one.name != name)) {
+            systems.push(SystemVersion {
+                name: name.to_owned(),
+                ..version.clone()
+            });
+        }
+        if let Some(directives) = directives {
+            self.settings.add(name.to_owned(), directives);
+        }
+        name.clone_into(&mut row.system);
+        row
+    }
+
+    fn collect_loads(&mut self) {
+        let lines = self.rows.iter().flat_map(|row| &row.lines);
+        let loads = lines.filter_map(|line| Some(((line.round, line.run), line.other_load?)));
+        self.other_load = BTreeMap::from_iter(loads).into_values().collect();
+    }
+
+    /// Removes the rows with a disturbed round if their finished `command` is repeated, as the report advises. Returns whether
+    /// there were any. A sweep that was killed or is extended keeps them, or it might never end on a busy machine.
+    fn drop_disturbed(&mut self, command: &str) -> bool {
+        let count = self.rows.len();
+        if self.command == command && !self.coverage.is_unfinished && !self.is_sweep() {
+            self.rows
+                .retain(|row| !row.lines.iter().any(Line::is_disturbed));
+        }
+        self.rows.len() < count
+    }
+
     /// Makes the results of the `old` section spare ones. `systems` has the versions for its rows.
     fn take_over(&mut self, old: Self, systems: &[SystemVersion]) {
         let mut spare = old.spare;
-        let whole = old.rows.into_iter().filter(|row| !row.is_partial);
-        spare.rows.extend(whole.map(|row| (row.key(), row)));
+        for row in old.rows.into_iter().filter(|row| !row.is_partial) {
+            let directives = old.settings.of(&row.system).cloned();
+            spare.rows.insert(row.key(), SpareRow { row, directives });
+        }
         spare
             .traces
             .retain(|stats| old.traces.iter().all(|newer| newer.trace != stats.trace));
@@ -381,7 +476,6 @@ impl Section {
             .systems
             .retain(|one| systems.iter().all(|newer| newer.name != one.name));
         spare.systems.extend_from_slice(systems);
-        spare.settings.join(old.settings);
 
         self.spare = spare;
         self.inputs = old.inputs;
@@ -393,15 +487,26 @@ impl Section {
 impl ResultFile {
     fn copy_if_needed(&mut self) -> Result<()> {
         if std::mem::take(&mut self.needs_copy) {
-            let copy = self.path.with_added_extension("old");
-            fs::copy(&self.path, &copy).with_context(|| format!("writing {}", copy.display()))?;
-            print_aside(&format!(
-                "The earlier results are now in {}.",
-                copy.display()
-            ));
+            copy_aside(&self.path)?;
         }
         Ok(())
     }
+}
+
+/// Copies a file to the first free one of the names `FILE.old`, `FILE.old2`, and so on.
+fn copy_aside(path: &Path) -> Result<()> {
+    let mut copy = path.with_added_extension("old");
+    let mut number = 1;
+    while copy.exists() {
+        number += 1;
+        copy.set_extension(format!("old{number}"));
+    }
+    fs::copy(path, &copy).with_context(|| format!("writing {}", copy.display()))?;
+    print_aside(&format!(
+        "The earlier results are now in {}.",
+        copy.display()
+    ));
+    Ok(())
 }
 
 /// Keeps two processes from replacing each other's results. The file itself cannot be locked, because each save replaces it.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::metric::{Metric, MetricKind, Scale, Unit};
 use super::over_time::{OverTime, one_or_several};
 use super::{StoredHistogram, add_new, distinct};
-use crate::measure::{CoreSet, Percentiles, Recorder, Stats};
+use crate::measure::{CoreSet, DISTURBING_PERCENT, Percentiles, Recorder, Stats};
 use crate::parameters::Scenario;
 use crate::report::INVALID;
 use crate::server::variants::SERVER;
@@ -99,6 +99,13 @@ pub(crate) struct Line {
     pub(crate) server_cores: Option<CoreSet>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) client_cores: Option<CoreSet>,
+}
+
+impl Line {
+    pub(crate) fn is_disturbed(&self) -> bool {
+        self.other_load
+            .is_some_and(|load| load > DISTURBING_PERCENT)
+    }
 }
 
 /// What tells a row from all others, whatever the order in which its parameters were given.

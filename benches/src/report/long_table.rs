@@ -12,7 +12,7 @@ use super::over_time;
 use super::style::{OF_INTERVAL, amount_of, identifier};
 use crate::compare::effect::used_columns;
 use crate::escape::for_spreadsheet;
-use crate::measure::{DISTURBING_PERCENT, Machine};
+use crate::measure::Machine;
 use crate::parameters::{AmountKind, Scenario};
 use crate::record::join::{BUILD, MACHINE, THIS_PROGRAM};
 use crate::record::over_time::OverTime;
@@ -277,9 +277,7 @@ fn marks(row: &Row, line: &Line, repeat: usize) -> [String; MARKS.len()] {
         optional(reason),
         row.is_saturated().to_string(),
         row.has_note(GENERATOR_BOUND).to_string(),
-        line.other_load
-            .is_some_and(|load| load > DISTURBING_PERCENT)
-            .to_string(),
+        line.is_disturbed().to_string(),
         optional(line.other_load),
         row.notes.join("; "),
     ]
