@@ -29,7 +29,7 @@ fn start(options: &[&str]) -> Server {
     let port = free_port().expect("a port is free");
     let mut command = Command::new(PROGRAM);
     command
-        .args(["serve", "--port", &port.to_string()])
+        .args(["serve", "--port", &port.to_string(), "--save", ""])
         .args(options);
     let folder = TempDir::new().expect("a folder can be created");
     let mut server = Server::spawn(command, folder, port).expect("the server starts");
