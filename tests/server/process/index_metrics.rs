@@ -168,6 +168,11 @@ fn memory_beyond_the_limit_raises_an_alert_under_any_policy(setup: &Setup) -> Re
     let server = setup.launch().without("tiered-store").start()?;
     let mut client = server.client()?;
     exceed_memory(&mut client, "volatile-lru")?;
+    client.await_condition("memory-full", true)?;
+
+    // Now any key may go, but the pause holds eviction back.
+    client.expect("CLIENT PAUSE 600000 WRITE", OK)?;
+    client.expect("CONFIG SET maxmemory-policy allkeys-lru", OK)?;
     client.await_condition("memory-exceeded", true)?;
     client.expect("CONFIG SET maxmemory 1gb", OK)?;
     client.await_condition("memory-exceeded", false)

@@ -114,7 +114,9 @@ fn a_primary_that_cannot_read_a_value_completes_no_snapshot(setup: &Setup) -> Re
             Ok((counter(&primary, "sync_full")? > 1).then_some(()))
         })?;
         replica.assert_alive()?;
-        replica.client()?.expect("DBSIZE", ":1\r\n")?;
+        let mut client = replica.client()?;
+        client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+        client.expect("DBSIZE", ":1\r\n")?;
     }
     Ok(())
 }

@@ -136,7 +136,9 @@ fn files(server: &Server) -> Result<Vec<Vec<u8>>> {
         }
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
-            if entry.file_type()?.is_file() && entry.file_name() != "stdout.log" {
+            // A lock file is empty, and goes when the server ends.
+            let is_lock = entry.path().extension().is_some_and(|it| it == "lock");
+            if entry.file_type()?.is_file() && entry.file_name() != "stdout.log" && !is_lock {
                 all.push(fs::read(entry.path())?);
             }
         }
