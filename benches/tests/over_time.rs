@@ -286,3 +286,19 @@ fn event_that_cannot_happen_is_an_error() {
         assert!(error.contains(part), "{error}");
     }
 }
+
+#[test]
+fn a_replica_that_crashes_fails_the_run() {
+    let command = "latency server=dovetail keys=100 rate=200 seconds=0.5 replicas=1 'events=0.1 replica1 DEBUG SEGFAULT'";
+    assert!(Paper::of(command).is_err());
+}
+
+#[test]
+fn a_command_can_wait_for_its_paused_server_to_resume() -> Result<()> {
+    let events = "0.1 pause ; 0.2 SET a b ; 0.2 resume";
+    let paper = Paper::of(&format!(
+        "latency server=dovetail keys=100 rate=200 seconds=0.5 'events={events}'"
+    ))?;
+    paper.courses(1);
+    Ok(())
+}

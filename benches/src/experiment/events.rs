@@ -44,12 +44,26 @@ pub(super) fn of(scenario: &Scenario) -> Result<Vec<Event>> {
 fn parse(text: &str) -> Result<Vec<Event>> {
     let event =
         |text: &str| Event::parse(text.trim()).with_context(|| format!("in the event '{text}'"));
-    let mut events = text
-        .split(SEPARATOR)
+    let mut events = split_outside_quotes(text)
+        .into_iter()
         .map(event)
         .collect::<Result<Vec<_>>>()?;
     events.sort_by_key(|event| event.time);
     Ok(events)
+}
+
+fn split_outside_quotes(mut text: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let end_of_first = |text: &str| {
+        let mut ends = text.match_indices(SEPARATOR).map(|(at, _)| at);
+        ends.find(|&at| shlex::split(&text[..at]).is_some())
+    };
+    while let Some(end) = end_of_first(text) {
+        parts.push(&text[..end]);
+        text = &text[end + SEPARATOR.len()..];
+    }
+    parts.push(text);
+    parts
 }
 
 impl Event {
@@ -88,6 +102,10 @@ impl Event {
 
     pub(super) fn sends(&self, command: &str) -> bool {
         matches!(&self.deed, Deed::Command(words) if words[0].eq_ignore_ascii_case(command))
+    }
+
+    pub(super) fn ends_a_server(&self) -> bool {
+        self.sends("SHUTDOWN") || self.does(Action::Kill) || self.does(Action::Restart)
     }
 
     pub(super) fn does(&self, action: Action) -> bool {
@@ -133,6 +151,13 @@ pub(super) fn prepared(system: &System, events: &[Event]) -> Result<System> {
 mod tests {
     use super::*;
     use crate::parameters::owned;
+
+    #[test]
+    fn a_separator_in_quotes_belongs_to_its_command() {
+        let events = parse("1 EVAL 'local a = 1 ; return a' 0 ; 2 kill").unwrap();
+        let script = Deed::Command(owned(&["EVAL", "local a = 1 ; return a", "0"]));
+        assert_eq!((events.len(), &events[0].deed), (2, &script));
+    }
 
     #[test]
     fn events_are_sorted_and_may_name_their_server() {

@@ -113,6 +113,7 @@ fn run(
         control,
         stage,
         rtt: trial.get(RTT).unwrap_or_default(),
+        ends_a_server: events.iter().any(Event::ends_a_server),
         proxies: Vec::new(),
         marks: Vec::new(),
     };
@@ -203,6 +204,13 @@ fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> Result<T> {
         .map_err(|_| anyhow!("a thread of the experiment has panicked"))
 }
 
+/// The thread that waits for the reply to a command.
+type Pending<'scope> = ScopedJoinHandle<'scope, Result<()>>;
+
+fn finished(command: Option<Pending<'_>>) -> Result<()> {
+    command.map_or(Ok(()), |command| joined(command)?)
+}
+
 /// What the clients and the samplers know about the present primaries.
 #[derive(Debug)]
 struct Stage {
@@ -227,13 +235,15 @@ struct Director<'a> {
     control: Control<'a>,
     stage: &'a Stage,
     rtt: Duration,
+    /// Whether an event ends a server, so that a command may get no reply.
+    ends_a_server: bool,
     proxies: Vec<Proxy>,
     /// When each event has really happened.
     marks: Vec<(Instant, String)>,
 }
 
 impl Director<'_> {
-    /// Returns when the time of the load is over. A command that blocks delays only the events of its own second.
+    /// Returns when the time of the load is over. A command that blocks delays later times only if an action waits for it.
     fn direct<'scope>(
         &mut self,
         scope: &'scope Scope<'scope, '_>,
@@ -255,8 +265,8 @@ impl Director<'_> {
             }
             let mut previous = None;
             for event in together {
-                previous.take().map_or(Ok(()), |command| joined(command)?)?;
-                previous = self.cause(scope, event).with_context(|| event.context())?;
+                let caused = self.cause(scope, event, previous.take());
+                previous = caused.with_context(|| event.context())?;
             }
             commands.extend(previous);
         }
@@ -270,29 +280,39 @@ impl Director<'_> {
             .try_for_each(|command| joined(command)?)
     }
 
-    /// Returns the thread that waits for the reply to a command.
+    /// Causes an event after the `previous` command of the same time. Returns the thread that waits for the last reply.
     fn cause<'scope>(
         &mut self,
         scope: &'scope Scope<'scope, '_>,
         event: &'scope Event,
-    ) -> Result<Option<ScopedJoinHandle<'scope, Result<()>>>> {
+        previous: Option<Pending<'scope>>,
+    ) -> Result<Option<Pending<'scope>>> {
         let mut time = Instant::now();
         let mut command = None;
         match &event.deed {
             Deed::Command(words) => {
                 let mut client = Client::connect(self.control.endpoint(event.server)?)?;
                 time = Instant::now();
+                let may_lose_reply = self.ends_a_server;
                 command = Some(scope.spawn(move || {
-                    // A command such as SHUTDOWN has no reply.
+                    finished(previous)?;
                     match client.ask(&Vec::from_iter(words.iter().map(String::as_str))) {
                         Ok(reply) if reply.is_error() => {
                             bail!("{}: {}", event.context(), reply.text())
                         }
+                        Err(error) if !may_lose_reply => Err(error.context(event.context())),
                         _ => Ok(()),
                     }
                 }));
             }
             Deed::Process(action) => {
+                // A command to a paused server cannot end before that goes on.
+                if *action == Action::Resume {
+                    command = previous;
+                } else {
+                    finished(previous)?;
+                    time = Instant::now();
+                }
                 self.control.act(*action, event.server)?;
                 let processes = self.stage.processes.lock();
                 *processes.unwrap_or_else(PoisonError::into_inner) = self.control.processes();

@@ -101,8 +101,9 @@ impl Beat {
         course: &mut OverTime,
     ) -> Usage {
         for (time, seconds, before, after) in self.steps(samples) {
-            course.put(time, MEMORY, after.bytes / 1e6);
+            // A sample that races with a restart would show the memory of a process that has only just begun.
             if let Some(used) = after.since(before) {
+                course.put(time, MEMORY, after.bytes / 1e6);
                 course.put(time, CPU, 100.0 * used.cpu / seconds);
             }
         }

@@ -90,6 +90,10 @@ impl<'a> Control<'a> {
         let number = server.or(stopped).unwrap_or(self.primary);
         match action {
             Action::Kill => {
+                ensure!(
+                    !self.killed.contains(&number),
+                    "that server is down already"
+                );
                 self.node_mut(number)?.send_kill()?;
                 self.paused.retain(|&other| other != number);
                 self.killed.push(number);
@@ -98,7 +102,10 @@ impl<'a> Control<'a> {
                 self.node_mut(number)?.pause()?;
                 self.paused.push(number);
             }
-            Action::Resume => self.resume(number)?,
+            Action::Resume => {
+                ensure!(self.paused.contains(&number), "that server is not paused");
+                self.resume(number)?;
+            }
             Action::Restart => self.restart(number)?,
             Action::AddReplica => self.add_replica(number)?,
             Action::Promote => self.promote(server)?,
@@ -114,13 +121,17 @@ impl<'a> Control<'a> {
         Ok(())
     }
 
-    /// Fails with the log of a primary that has exited although no event has killed it.
+    /// Fails with the log of a server that has exited although no event has killed it.
     pub(crate) fn ensure_alive(&mut self) -> Result<()> {
-        match self.primary {
-            number if self.killed.contains(&number) => Ok(()),
-            0 => self.deployment.watched(|_| Ok(())),
-            number => self.node_mut(number)?.server_mut()?.assert_alive(),
+        if !self.killed.contains(&0) {
+            self.deployment.watched(|_| Ok(()))?;
         }
+        for number in 1..self.nodes().count() {
+            if !self.killed.contains(&number) {
+                self.node_mut(number)?.server_mut()?.assert_alive()?;
+            }
+        }
+        Ok(())
     }
 
     fn resume(&mut self, number: usize) -> Result<()> {
