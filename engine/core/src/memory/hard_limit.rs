@@ -57,6 +57,11 @@ impl HardLimit {
 
     #[inline(never)]
     fn has_room(&mut self, ctx: &mut ServerCtx<'_>, needed: u64) -> bool {
+        // A long computation runs again for each slice. It has been admitted, and has taken a part of its memory since.
+        if ctx.keyspace.input_locks().is_held_by(ctx.conn) {
+            return true;
+        }
+
         let mut has_room = self.spare(ctx) > needed;
         if !has_room && (needed > 0 || super::has_memory_to_free(ctx.keyspace)) {
             free_all_now(ctx.keyspace, ctx.host);
