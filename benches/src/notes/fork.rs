@@ -54,7 +54,7 @@ pub(super) static LESSON: Lesson = Lesson {
             "Starting and finishing a snapshot",
             "engine/core/src/persistence/bgsave.rs",
         ),
-        ("The forked child", "backends/src/child.rs"),
+        ("The forked child", "backends/src/child/mod.rs"),
         (
             "Snapshots in slices, without a fork",
             "engine/core/src/persistence/forkless.rs",
