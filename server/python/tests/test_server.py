@@ -265,7 +265,8 @@ def test_a_folder_of_the_user_is_neither_reset_nor_removed(tmp_path):
         server.restart()
         with pytest.raises(ServerError, match="dir"):
             server.reset()
-    assert os.listdir(tmp_path) == ["dump.rdb"]
+    # A killed server leaves its empty lock file.
+    assert [name for name in os.listdir(tmp_path) if not name.endswith(".lock")] == ["dump.rdb"]
 
 
 def test_fractions_of_a_millisecond_add_up(dovetail):
