@@ -77,7 +77,7 @@ impl Load {
     pub(super) fn requests_of(&self, mix: &Mix, part: usize, parts: usize) -> Requests {
         let seed = seed_of_part(self.seed, part);
         let keys = KeyStream::new(mix.distribution, self.keys, seed);
-        let keys = keys.shifted(mix.hot_rank).as_part(part, parts);
+        let keys = keys.shifted(mix.hot_rank).into_part(part, parts);
         Requests::new(&mix.shares, mix.order, self.pipeline, keys, seed)
     }
 

@@ -104,7 +104,7 @@ impl KeyStream {
     }
 
     /// The stream as one of so many `parts` of a load. No two of them count through the same numbers.
-    pub(super) fn as_part(mut self, part: usize, parts: usize) -> Self {
+    pub(super) fn into_part(mut self, part: usize, parts: usize) -> Self {
         self.counter = rounded_down(f64::from(u32::MAX) * part as f64 / parts as f64);
         self
     }

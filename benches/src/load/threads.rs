@@ -131,7 +131,7 @@ mod tests {
         let server = TestServer::start(3, |_| {});
         let workload = Workload::parse("ECHO __next__", 1).unwrap();
         let thread = |index| {
-            let keys = KeyStream::new(Distribution::Uniform, 1, 1).as_part(index, 3);
+            let keys = KeyStream::new(Distribution::Uniform, 1, 1).into_part(index, 3);
             Thread {
                 generator: Generator::over(Connections::open(server.addr, 1).unwrap(), 1),
                 source: Box::new(Requests::new(&workload.mix, workload.order, 1, keys, 1)),
