@@ -104,7 +104,7 @@ impl PersistenceState {
 
         let wait_ms = config.test_aids.aof_lock_wait_ms;
         let line = format!(
-            "Another server uses {}. To run both, give this one its own directory with --dir. Waiting up to {} seconds \
+            "Another server has locked {}. To run both, give this one its own directory with --dir. Waiting up to {} seconds \
              for it to end",
             lock.describe(config),
             wait_ms.div_ceil(1000)
