@@ -65,12 +65,14 @@ pub(super) fn write(record: &Record, out: impl Write) -> Result<()> {
             .map(String::clone)
             .to_vec();
         start.extend(columns.setting_cells(&settings.of(section, row)));
+
         for (index, line) in row.lines.iter().enumerate() {
             let origin = origin(record, &machines, row, line);
             for (repeat, metrics) in columns.metric_cells(row, index).iter().enumerate() {
                 let marks = marks(row, line, repeat);
                 write_line([&start, &marks, metrics, &no_interval, &origin])?;
             }
+
             for course in row
                 .over_time
                 .iter()

@@ -13,7 +13,7 @@ pub(super) enum DefaultAof {
     Unavailable,
     /// The operator has decided.
     Overruled,
-    /// Nobody has decided. The AOF is on, unless the server could not create it.
+    /// The operator has chosen no persistence. The AOF is on, unless the server could not create it.
     Applies,
 }
 

@@ -25,7 +25,7 @@ const SMALL_REQUEST_BYTES: u64 = 64 << 10;
 /// Deletions count once they have freed this much. The used memory also moves by some kilobytes without them.
 const DELETED_BYTES_MIN: u64 = 64 << 10;
 
-/// What is known about the memory below the hard limit.
+/// The results of earlier checks, so that not every write has to measure the memory.
 #[derive(Debug, Default)]
 pub(crate) struct HardLimit {
     /// When a write last found room. The requests of the same few microseconds share that measurement.

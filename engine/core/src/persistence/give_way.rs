@@ -36,7 +36,7 @@ pub(super) enum Standing {
     Cancelled,
 }
 
-/// Who writes a save.
+/// The two methods of a background save.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Child,

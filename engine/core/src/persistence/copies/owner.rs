@@ -11,7 +11,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{StoredFile, own_aof_folder, shell_word};
 use std::path::Path;
 
-/// Who has written the AOF in the standard directory.
+/// The server to which the AOF in the standard directory belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
     ThisServer,
