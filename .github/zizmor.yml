@@ -1,7 +1,7 @@
 rules:
   unpinned-uses:
     config:
-      # These actions are not pinned by hash yet: see "Before the first release" in docs/releasing.md. Any other must be.
+      # These actions are not pinned by hash yet: see "Before the first release" in docs/internals/releasing.md. Any other must be.
       policies:
         actions/attest-build-provenance: ref-pin
         actions/cache: ref-pin

@@ -1,5 +1,5 @@
 # Each run builds one platform, and publishes it if the run is on a tag. Pushing a tag such as v0.1.0 starts the run for
-# Linux on x86-64. See docs/releasing.md.
+# Linux on x86-64. See docs/internals/releasing.md.
 name: Release
 run-name: Release ${{ github.ref_name }} for ${{ inputs.platform || 'linux-x86_64' }}
 

@@ -4,7 +4,7 @@
     mvn dependency:copy -Dartifact=com.github.ben-manes.caffeine:caffeine:3.3.1 -DoutputDirectory=.
     benches/caffeine/compare.py --bench target/release/dovetail-bench --traces DIRECTORY
 
-It fails if a policy is more than 3 points behind. docs/reproductions.md says where to get the traces.
+It fails if a policy is more than 3 points behind. docs/reference/measurements/reproductions.md says where to get the traces.
 """
 
 import argparse

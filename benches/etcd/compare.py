@@ -6,7 +6,7 @@
     benches/etcd/compare.py --server target/release/dovetail-server --etcd target/tools/etcd/bin/etcd
 
 Both systems run with their default settings, so both acknowledge a write when a majority has it on disk.
-docs/benchmarks/etcd.md explains the method.
+docs/reference/measurements/etcd.md explains the method.
 """
 
 import argparse

@@ -429,7 +429,7 @@ impl Backends {
         Ok(self)
     }
 
-    /// The text of `docs/config.md`: all directives, and the parameters of these backends.
+    /// The text of `docs/reference/config.md`: all directives, and the parameters of these backends.
     #[must_use]
     pub fn config_reference(&self) -> String {
         render_markdown(&self.default_config()) + &parameters::render_markdown(&self.tunables())
@@ -624,7 +624,10 @@ mod tests {
         let config = Backends::default().default_config();
         for (path, text) in [
             ("dovetail.conf", render_default_conf(&config)),
-            ("docs/config.md", Backends::default().config_reference()),
+            (
+                "docs/reference/config.md",
+                Backends::default().config_reference(),
+            ),
         ] {
             let found = std::fs::read_to_string(format!("{root}/{path}")).unwrap_or_default();
             assert!(found == text, "{path} is out of date: run `cargo x docs`");

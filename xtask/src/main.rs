@@ -78,7 +78,7 @@ enum Task {
     },
     /// Build the static programs or the Debian package, in target/release-artifacts.
     Package(package::PackageArgs),
-    /// The steps of a release that build nothing. See docs/releasing.md.
+    /// The steps of a release that build nothing. See docs/internals/releasing.md.
     #[command(subcommand)]
     Release(steps::Step),
     /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).

@@ -1,4 +1,4 @@
-//! The messages of the log. `docs/formats/replication-log.md` describes them for other programs.
+//! The messages of the log. `docs/internals/formats/replication-log.md` describes them for other programs.
 //!
 //! Invariant: a message is valid only if its checksum matches all its fields and its payload, because any program
 //! may write into the log by mistake.

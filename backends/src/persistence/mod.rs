@@ -8,7 +8,7 @@
 //! | `checkpoint` | the same | a checkpoint: the cold values stay in their store |
 //!
 //! Shape: all file access goes through handles of the engine's [`Disk`](dovetail_seam::disk::Disk), which
-//! tests replace. Names and contents of the files: `aof`, `docs/formats/aof.md`.
+//! tests replace. Names and contents of the files: `aof`, `docs/internals/formats/aof.md`.
 
 mod aof;
 mod background_save;

@@ -1,7 +1,7 @@
 //! `dovetail-bench advise`: predicts how many values an application must recompute if its cache gets another size or policy.
 //!
 //! It observes all uses of a sample of the keys, and replays them through caches that are smaller by the same factor. These
-//! are the miniature simulations of Waldspurger et al. (USENIX ATC 2017). See `docs/decisions/0067-advice.md`.
+//! are the miniature simulations of Waldspurger et al. (USENIX ATC 2017). See `docs/internals/decisions/0067-advice.md`.
 
 mod cache;
 pub(crate) mod forecast;

@@ -29,10 +29,10 @@ use crate::report::{export, lessons, overview, print_text, read_text, write_text
 const DOCUMENTS: [&str; 6] = [
     "docs/notes.md",
     "docs/results.md",
-    "docs/results-appendix.md",
+    "docs/reference/measurements/tables.md",
     "docs/benchmarks/replication.md",
-    "docs/benchmarks/tiering.md",
-    "docs/benchmarks/vectors.md",
+    "docs/reference/benchmarks/tiering.md",
+    "docs/reference/benchmarks/vectors.md",
 ];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";

@@ -1,6 +1,6 @@
 //! The surface on which all figures are drawn: plotters with our fonts and colours, and SVG as the result.
 //!
-//! Lengths are pixels. See docs/decisions/0048-figures.md for the choice of the libraries.
+//! Lengths are pixels. See docs/internals/decisions/0048-figures.md for the choice of the libraries.
 
 use std::fmt::Debug;
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
 //! Tells whether a base file is empty, like the first one of a new server.
 //!
 //! Its size cannot tell: a key takes a few bytes, and the auxiliary fields vary by hundreds.
-//! Source: `docs/formats/rdb.md` and `docs/formats/checkpoint.md`.
+//! Source: `docs/internals/formats/rdb.md` and `docs/internals/formats/checkpoint.md`.
 
 use crate::names::BaseFormat;
 

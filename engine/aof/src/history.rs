@@ -1,7 +1,7 @@
 //! The names of the files in a history directory, from which the dataset of any second can be restored.
 //!
 //! Shape: there is no index. A name says everything about its file, so a partial copy of the directory is valid or shows a gap.
-//! Source: `docs/formats/history.md`.
+//! Source: `docs/internals/formats/history.md`.
 
 use crate::names::BaseFormat;
 use std::fmt;

@@ -12,7 +12,7 @@
 //! | [`base`] | tells whether a base file is empty |
 //! | [`history`] | makes and recognizes the names in a history directory |
 //!
-//! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/formats/aof.md`.
+//! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/internals/formats/aof.md`.
 
 #![forbid(unsafe_code)]
 

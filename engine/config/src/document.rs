@@ -1,4 +1,4 @@
-//! The documents that are generated from the table: `dovetail.conf`, `docs/config.md` and `--help DIRECTIVE`.
+//! The documents that are generated from the table: `dovetail.conf`, `docs/reference/config.md` and `--help DIRECTIVE`.
 
 use super::Config;
 use super::directive::{Directive, Effect, Mutability, Visibility};
@@ -112,7 +112,7 @@ fn list_commented_out(out: &mut String, default: &Config, is_listed: fn(&Directi
     }
 }
 
-/// The text of `docs/config.md`: one table per group. `default` is as for [`render_default_conf`].
+/// The text of `docs/reference/config.md`: one table per group. `default` is as for [`render_default_conf`].
 #[must_use]
 pub fn render_markdown(default: &Config) -> String {
     let mut out = MARKDOWN_HEAD.to_owned();
@@ -221,7 +221,7 @@ fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str
     }
 }
 
-/// The row of a directive in the table of `docs/config.md`.
+/// The row of a directive in the table of `docs/reference/config.md`.
 fn markdown_row(row: &Directive, default: &Config) -> String {
     let names: Vec<_> = row.names().map(|name| format!("`{name}`")).collect();
     let set = match row.mutability {

@@ -2,7 +2,7 @@
 //!
 //! The rest of the program reads plain fields, such as `config.limits.maxclients`. The table in
 //! `directives/` has the name, syntax, default and description of each directive. Parsing, CONFIG GET, SET
-//! and REWRITE, `dovetail.conf` and `docs/config.md` use this table. This module reads and writes text only;
+//! and REWRITE, `dovetail.conf` and `docs/reference/config.md` use this table. This module reads and writes text only;
 //! the server opens the files.
 //!
 //! Units: field names end in `_secs`, `_ms`, `_us`, `_minutes` or `_bytes`. Sizes without a unit are bytes.

@@ -1,7 +1,7 @@
 //! What the lines of the log report. Each line has an event from this table.
 //!
 //! Programs that read the log find lines by the name of the event, so a name stays when the text changes. A line without
-//! an event does not compile, and `docs/operations/log-events.md` is generated from the table.
+//! an event does not compile, and `docs/reference/log-events.md` is generated from the table.
 
 use dovetail_config as config;
 use std::fmt::Write as _;
@@ -307,7 +307,7 @@ log_events! {
     MINUS_SCRIPT_TIMEOUT Warning "-script-timeout" "A notification script timed out and was killed.";
 }
 
-/// The page `docs/operations/log-events.md`.
+/// The page `docs/reference/log-events.md`.
 #[must_use]
 pub fn render_markdown() -> String {
     let mut page = "# Log events\n\n\

@@ -411,11 +411,11 @@ impl Tunable {
     }
 }
 
-/// The section of `docs/config.md` that lists the parameters of `backends`.
+/// The section of `docs/reference/config.md` that lists the parameters of `backends`.
 #[must_use]
 pub fn render_markdown(backends: &[Tunable]) -> String {
     let mut out = "\n## Parameters of backends\n\n\
-        The directive `backend-parameters` sets these [parameters](backends.md#parameters).\n\n\
+        The directive `backend-parameters` sets these [parameters](../backends.md#parameters).\n\n\
         | parameter | default | range | what it does |\n\
         | --- | --- | --- | --- |\n"
         .to_owned();

@@ -175,7 +175,7 @@ fn skip_value(text: &[u8]) -> usize {
 fn the_command_reference_is_up_to_date() {
     let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, crate::MODULES);
     assert!(
-        include_str!("../../../docs/commands.md") == render_markdown(&table),
-        "docs/commands.md is out of date: run `cargo x docs`"
+        include_str!("../../../docs/reference/commands.md") == render_markdown(&table),
+        "docs/reference/commands.md is out of date: run `cargo x docs`"
     );
 }

@@ -58,7 +58,7 @@ dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
 
 const MORE: &str = "\
 Every configuration directive also works as an option, and --help DIRECTIVE describes it. For the full list, see \
-docs/config.md or the manual page dovetail-server(1). Options override FILE, and later options override earlier ones. You can pass a directive and \
+docs/reference/config.md or the manual page dovetail-server(1). Options override FILE, and later options override earlier ones. You can pass a directive and \
 its values as one argument, as in '--save 60 1'.
 
 Other users of the machine can read a command line, so put passwords into FILE or the environment. Each secret \
@@ -107,7 +107,7 @@ pub(crate) fn help_on(name: &str, backends: &Backends) -> Result<String> {
         let suggestion = dovetail_config::suggestion_for(name.as_bytes());
         let advice = suggestion
             .as_deref()
-            .unwrap_or("docs/config.md lists them all.");
+            .unwrap_or("docs/reference/config.md lists them all.");
         let shown = dovetail_config::text::first_words(name, 1);
         bail!("There is no directive '{shown}'. {advice}");
     };

@@ -85,7 +85,7 @@ fn the_alerting_rules_use_metrics_and_conditions_that_exist(setup: &Setup) -> Re
     let (_server, port) = start(&launch.option("history-retention", "1h 1gb"))?;
     let (_, metrics) = Visitor::connect(port)?.get("/metrics")?;
     let rules = include_str!("../../../docs/prometheus-alerts.yml");
-    let conditions = include_str!("../../../docs/operations/alerts.md");
+    let conditions = include_str!("../../../docs/reference/alerts.md");
 
     let expressions = rules.lines().filter(|line| line.contains("expr:"));
     for word in expressions.flat_map(|line| line.split([' ', '(', '{', '"', '|'])) {

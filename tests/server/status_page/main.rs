@@ -18,7 +18,7 @@ const DESKTOP: u32 = 1280;
 const PHONE: u32 = 360;
 
 const OK: &str = "+OK\r\n";
-const GUIDE: &str = include_str!("../../../docs/operations/alerts.md");
+const GUIDE: &str = include_str!("../../../docs/reference/alerts.md");
 
 /// Without a slow log, a busy test machine raises fewer alerts.
 fn launch() -> Result<Launch> {
@@ -94,7 +94,7 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
     let problem = await_alert(&mut page, &mut server, "memory-full")?;
     ensure!(problem.contains("maxmemory (8.00M)"), "{problem}");
     page.await_text("#memory-detail", "of maxmemory (8\u{a0}MB)")?;
-    page.await_text("#guide", "docs/operations/alerts.md")?;
+    page.await_text("#guide", "docs/reference/alerts.md")?;
 
     ensure!(client.say("SET a 1")?.is_error());
     // A refused request counts for the rate, which is the row's second figure.

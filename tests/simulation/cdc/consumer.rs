@@ -1,4 +1,4 @@
-//! A consumer that follows `docs/formats/cdc.md`.
+//! A consumer that follows `docs/reference/cdc-records.md`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

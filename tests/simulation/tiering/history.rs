@@ -146,7 +146,7 @@ impl Diary {
         String::from_utf8(bytes).expect("the file has commands")
     }
 
-    /// The keys at the end of `second`, by the steps in `docs/formats/history.md`. `None` without a base.
+    /// The keys at the end of `second`, by the steps in `docs/internals/formats/history.md`. `None` without a base.
     fn restore(&self, catalog: &Catalog, last: &Segment, second: u64) -> Option<BTreeSet<u64>> {
         let mut bases = catalog.bases.iter();
         let base = bases

@@ -15,10 +15,10 @@ use crate::workspace::{Workspace, cargo, output_of};
 /// A generated file, and the name of its text in the example `render`.
 const GENERATED: &[(&str, &str)] = &[
     ("dovetail.conf", "default-conf"),
-    ("docs/config.md", "config"),
-    ("docs/commands.md", "commands"),
-    ("docs/operations/log-events.md", "log-events"),
-    ("docs/operations/alerts.md", "alerts"),
+    ("docs/reference/config.md", "config"),
+    ("docs/reference/commands.md", "commands"),
+    ("docs/reference/log-events.md", "log-events"),
+    ("docs/reference/alerts.md", "alerts"),
 ];
 
 /// The folder of the manual pages, the completions for shells and the notices. Only packages need them, so git ignores it.

@@ -11,7 +11,7 @@ use crate::install::programs::renew;
 use crate::install::setup::start_afresh;
 use crate::workspace::{Workspace, cargo, output_of, remove_folder, run_visibly};
 
-/// The commit of the previous release. See docs/releasing.md.
+/// The commit of the previous release. See docs/internals/releasing.md.
 const COMMIT: &str = "0d7390693";
 
 /// Each server: its folder, its commit, and the environment variable that names another program instead. The early one

@@ -1,4 +1,4 @@
-//! `cargo x release`: the steps of a release that build nothing. `docs/releasing.md` describes the whole procedure.
+//! `cargo x release`: the steps of a release that build nothing. `docs/internals/releasing.md` describes the whole procedure.
 
 use std::fs;
 use std::path::Path;

@@ -5,7 +5,7 @@
 //! are unlikely to shrink, and `lengths` knows which values are compressed.
 //! Invariants: 1. a value that is not compressed reaches the inner store unchanged. 2. a read allocates what `lengths`
 //! says, never what the stored bytes say.
-//! Format: `docs/formats/cold-compression.md`.
+//! Format: `docs/internals/formats/cold-compression.md`.
 
 mod backoff;
 mod codec;

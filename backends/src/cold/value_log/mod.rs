@@ -1,6 +1,6 @@
 //! The cold store `log`, a value log: it appends values to files of its own, and compacts the emptiest file.
 //!
-//! `docs/formats/cold-log.md` describes the files. All modules but `system` are deterministic, and reach the files
+//! `docs/internals/formats/cold-log.md` describes the files. All modules but `system` are deterministic, and reach the files
 //! only through [`BlockIo`].
 //!
 //! | module | task |

@@ -1,4 +1,4 @@
-//! The documentation of commands: HELP, COMMAND DOCS and the command reference in docs/commands.md.
+//! The documentation of commands: HELP, COMMAND DOCS and the command reference in docs/reference/commands.md.
 //!
 //! Source: redis.io/commands/command-docs for the structure of the replies.
 
@@ -224,7 +224,7 @@ The *since* column gives the Redis version that introduced each command, and *co
 Commands that only Dovetail has, such as `HOTBACKUP`, also report a Redis version, because clients expect one.
 ";
 
-/// The text of docs/commands.md: a section per group, a line per command.
+/// The text of docs/reference/commands.md: a section per group, a line per command.
 #[must_use]
 pub fn render_markdown(table: &CommandTable) -> String {
     let rows = table.rows().map(|(_, row)| row);
@@ -242,7 +242,7 @@ pub fn render_markdown(table: &CommandTable) -> String {
     text
 }
 
-/// The row of a command in the table of docs/commands.md.
+/// The row of a command in the table of docs/reference/commands.md.
 fn markdown_line(row: &Row) -> String {
     let spec = row.spec;
     let call = format!(

@@ -118,7 +118,7 @@ pub struct Report {
 pub struct AlertType {
     /// The name, such as `index-failures`. It never changes, because alerting rules use it.
     pub name: &'static str,
-    /// When the alert fires, in Markdown. Only the guide shows this, so it may link to pages in `docs/operations`.
+    /// When the alert fires, in Markdown. Only the guide shows this, so it may link to pages in `docs/reference`.
     pub meaning: &'static str,
     /// What the operator should do, in whole sentences. The only markup is backticks around commands and directives.
     pub remedy: &'static str,

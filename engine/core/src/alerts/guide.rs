@@ -1,4 +1,4 @@
-//! Generates `docs/operations/alerts.md` from the table, so that the guide gives the same advice as the server.
+//! Generates `docs/reference/alerts.md` from the table, so that the guide gives the same advice as the server.
 
 use super::table::ALERTS;
 use dovetail_command::module::report::AlertType;
@@ -13,7 +13,7 @@ The server checks these conditions once a second. While one holds, it appears wi
 `Over (NAME)` when it ends. The names never change, so you can use them in alerting rules.
 ";
 
-/// The page `docs/operations/alerts.md`, with the server's own alerts and those of modules.
+/// The page `docs/reference/alerts.md`, with the server's own alerts and those of modules.
 #[must_use]
 pub fn render_alerts(of_modules: &[&AlertType]) -> String {
     let mut alerts: Vec<_> = ALERTS.iter().map(|row| &row.alert).collect();

@@ -3,7 +3,7 @@
 //! Shape: `table` has a row for each condition, with its check and its remedy, and [`check_conditions`] checks them all
 //! once a second. A condition that counts the events of the last minute stays listed for a minute.
 //! The states of modules add conditions of their own.
-//! Code that shows the list only reads it, and `guide` turns the table into `docs/operations/alerts.md`.
+//! Code that shows the list only reads it, and `guide` turns the table into `docs/reference/alerts.md`.
 //! Invariant: the name of a condition never changes, because alerting rules use it.
 
 mod checks;

@@ -62,8 +62,8 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "slots-undecided",
             meaning: "The target of a slot migration has not confirmed whether it took over the slots, so clients get \
-                `TRYAGAIN`. See [The last step](moving-slots.md#the-last-step) and [Linearizable \
-                shards](cluster.md#linearizable-shards).",
+                `TRYAGAIN`. See [The last step](../operations/moving-slots.md#the-last-step) and [Linearizable \
+                shards](../operations/cluster.md#linearizable-shards).",
             remedy: "Start the target, or a majority of its shard. If a single target is lost for good, make sure that it \
                 stays down, and remove it with `CLUSTER FORGET`.",
         },
@@ -73,8 +73,8 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "members-down",
             meaning: "A server in `quorum-members` does not answer, cannot connect to this server, has a failed disk, or \
-                has [data that do not fit](members.md#which-data-a-new-shard-starts-from). The shard tolerates one \
-                failure fewer. See also [Change the members](failover.md#change-the-members).",
+                has [data that do not fit](../operations/members.md#which-data-a-new-shard-starts-from). The shard tolerates one \
+                failure fewer. See also [Change the members](../operations/failover.md#change-the-members).",
             remedy: "Start the member, or fix the cause that the alert names. If the member is lost for good, replace it.",
         },
     },
@@ -102,7 +102,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-replica-stopped",
             meaning: "This replica has stopped replicating because its memory is full and its store cannot accept values. \
-                See [At the limits](tiering.md#at-the-limits).",
+                See [At the limits](../operations/tiering.md#at-the-limits).",
             remedy: "Raise `tiered-max-disk` or `maxmemory`, free up space in `tiered-dir`, or repair its disk. The \
                 replica then resumes by itself.",
         },
@@ -112,7 +112,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-failed",
             meaning: "Writing cold values has failed within the last minute. See [At the \
-                limits](tiering.md#at-the-limits).",
+                limits](../operations/tiering.md#at-the-limits).",
             remedy: "Free up space in `tiered-dir`, or repair its disk.",
         },
     },
@@ -121,7 +121,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-read-errors",
             meaning: "Some cold values could not be read. See [If a value cannot be \
-                read](tiering.md#if-a-value-cannot-be-read).",
+                read](../operations/tiering.md#if-a-value-cannot-be-read).",
             remedy: "Check the disk of `tiered-dir`. Switch to a replica, or delete the keys that get `IOERR`, because \
                 snapshots fail while they exist.",
         },
@@ -139,7 +139,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "unreadable-data",
             meaning: "Keys or search indexes of a built-in module are in [a format that this version cannot \
-                read](moving.md#data-that-dovetail-cannot-read). They are kept, but clients cannot use them. After \
+                read](../operations/moving.md#data-that-dovetail-cannot-read). They are kept, but clients cannot use them. After \
                 you delete such keys, the alert stays until the next restart.",
             remedy: "Run `dovetail-check` on a snapshot to list them. Then remove them, and create them again.",
         },
@@ -148,7 +148,7 @@ pub(super) static ALERTS: &[Row] = &[
         check: checks::memory_full,
         alert: AlertType {
             name: "memory-full",
-            meaning: "The data is at or near `maxmemory`, and nothing can be [evicted](eviction.md). At the limit, writes \
+            meaning: "The data is at or near `maxmemory`, and nothing can be [evicted](../operations/eviction.md). At the limit, writes \
                 get [`OOM`](messages.md#oom). Without `maxmemory`, they do when the container is full.",
             remedy: "Delete data, or raise `maxmemory` and the limit of the container. If the server is a cache, set \
                 `maxmemory` and a `maxmemory-policy` that evicts, such as `allkeys-lru`.",
@@ -178,7 +178,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "replication-log",
             meaning: "The replication log does not advance, for example because NATS JetStream or Kafka is unreachable, \
-                or it has too few replicas. See [Monitor the log](replication-log.md#monitor-the-log).",
+                or it has too few replicas. See [Monitor the log](../operations/replication-log.md#monitor-the-log).",
             remedy: "Fix the cause that the alert names. Check that the broker is running, and that this server can reach \
                 it.",
         },
@@ -188,7 +188,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "cdc-behind",
             meaning: "Change data capture cannot publish, is at least 10 seconds behind, or has filled its buffer in the \
-                last minute. See [When the broker is slow or down](cdc.md#when-the-broker-is-slow-or-down).",
+                last minute. See [When the broker is slow or down](../operations/cdc.md#when-the-broker-is-slow-or-down).",
             remedy: "Check the broker and the network, and raise `cdc-buffer-size` if bursts of writes fill it. The topic \
                 then catches up by itself.",
         },
@@ -198,7 +198,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "cdc-at-risk",
             meaning: "Change data capture works, but the broker keeps too few replicas or would refuse a large record. See \
-                [Replicas and message sizes](brokers.md#replicas-and-message-sizes).",
+                [Replicas and message sizes](../operations/brokers.md#replicas-and-message-sizes).",
             remedy: "Change the setting that the alert names.",
         },
     },
@@ -207,7 +207,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "cdc-omitted",
             meaning: "Change data capture has left out a key or an element in the last minute. See [Size \
-                limits](cdc.md#size-limits).",
+                limits](../operations/cdc.md#size-limits).",
             remedy: "Use shorter keys, raise `cdc-max-record-size`, or check the disk of `tiered-dir`.",
         },
     },
@@ -247,7 +247,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "data-set-aside",
             meaning: "A primary has lost data, and this server has kept its own copy before following it. See [Restore a \
-                copy](lost-data.md#restore-a-copy).",
+                copy](../operations/lost-data.md#restore-a-copy).",
             remedy: "Restore the copy, or remove it if you do not need the data.",
         },
     },
@@ -274,7 +274,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "saves-lack-memory",
             meaning: "Snapshots or AOF rewrites are cancelled again and again, because writes make them copy more than is \
-                free. No data is lost, but [writes wait](sizing.md#memory-during-a-save) for the third attempt.",
+                free. No data is lost, but [writes wait](../operations/sizing.md#memory-during-a-save) for the third attempt.",
             remedy: "Give the server more memory, or lower `maxmemory`. Split scripts and transactions that change much of \
                 the data at once.",
         },
@@ -283,7 +283,7 @@ pub(super) static ALERTS: &[Row] = &[
         check: checks::history_failed,
         alert: AlertType {
             name: "history-failed",
-            meaning: "`history-retention` is set, but new writes do not reach the [history](history.md). Clients are not \
+            meaning: "`history-retention` is set, but new writes do not reach the [history](../operations/history.md). Clients are not \
                 affected.",
             remedy: "Fix the cause that the alert names, such as a full disk in `history-dir`. The server tries again \
                 every four seconds.",
@@ -303,7 +303,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "history-short",
             meaning: "The history does not fit into its size or on the disk, so it is [thinned \
-                out](history.md#what-stays-when-room-is-short).",
+                out](../operations/history.md#what-stays-when-room-is-short).",
             remedy: "Raise the size in `history-retention`, lower the age, or free up disk space.",
         },
     },
@@ -320,7 +320,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-keys-fill-memory",
             meaning: "The keys leave less than a fifth of `maxmemory` for values. See [How much memory and \
-                disk](tiering.md#how-much-memory-and-disk).",
+                disk](../operations/tiering.md#how-much-memory-and-disk).",
             remedy: "Raise `maxmemory`, or store fewer keys.",
         },
     },
@@ -406,7 +406,7 @@ pub(super) static ALERTS: &[Row] = &[
         check: checks::certificates_refused,
         alert: AlertType {
             name: "certificates-refused",
-            meaning: "A certificate or key file has changed, and the server [cannot use it](tls.md#renew-a-certificate). \
+            meaning: "A certificate or key file has changed, and the server [cannot use it](../operations/tls.md#renew-a-certificate). \
                 It keeps the old certificates, but would not start again.",
             remedy: "Correct the file that the log names, or put the old one back.",
         },

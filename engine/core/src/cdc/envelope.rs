@@ -1,4 +1,4 @@
-//! Writes records as JSON, in the envelope of Debezium. `docs/formats/cdc.md` describes the format.
+//! Writes records as JSON, in the envelope of Debezium. `docs/reference/cdc-records.md` describes the format.
 
 use super::schema::OPENING_WITH_SCHEMA;
 use dovetail_base::DbIndex;

@@ -1,4 +1,4 @@
-//! Writes and reads snapshots in the RDB format. `docs/formats/rdb.md` describes the format.
+//! Writes and reads snapshots in the RDB format. `docs/internals/formats/rdb.md` describes the format.
 //!
 //! [`Writer`] writes snapshots that Redis 7.0 and later and Valkey can read, or a newer [`Format`]. [`Reader`] reads
 //! the snapshots of all versions of both, except for value types that this server does not support. Neither opens a
@@ -50,7 +50,7 @@ pub const VALKEY_VERSION: u16 = *VALKEY_VERSIONS.start();
 pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
 /// A checkpoint begins with these bytes, so that no other program takes it for a snapshot and ignores its cold keys. The digit is
-/// the version of `docs/formats/checkpoint.md`.
+/// the version of `docs/internals/formats/checkpoint.md`.
 const CHECKPOINT_MAGIC: &[u8; 9] = b"DOVETAIL3";
 /// The format of the hot values in a checkpoint: the one that loses least.
 const CHECKPOINT_FORMAT: Format = Format::Redis812;

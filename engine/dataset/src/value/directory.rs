@@ -1,5 +1,5 @@
 //! Helpers that the value types share to load a paged value from its directory.
-//! `docs/formats/cold-values.md` has the formats.
+//! `docs/internals/formats/cold-values.md` has the formats.
 
 use super::ElementHasher;
 use dovetail_base::varint::try_take_text;

@@ -1,7 +1,7 @@
 //! The data types: string, list, hash, set, sorted set, stream, array, and those of modules.
 //!
 //! Each type has a module with its operations. This file dispatches to these modules for operations on a value of
-//! any type. `docs/contributing/recipes.md` has the recipe for a new type.
+//! any type. `docs/internals/contributing/recipes.md` has the recipe for a new type.
 //!
 //! Small values are stored in the record of their key: integers, short strings, and compact collections. The tag of
 //! the record says which one it is. A large value is a boxed [`Value`], to which the record points.

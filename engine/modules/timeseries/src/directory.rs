@@ -1,6 +1,6 @@
 //! A series with cold chunks in a checkpoint: all that stays in memory, and the handles of the pages.
 //!
-//! Settings, labels and rules are the items of a snapshot, for a series with only the newest sample. `docs/formats/cold-values.md`
+//! Settings, labels and rules are the items of a snapshot, for a series with only the newest sample. `docs/internals/formats/cold-values.md`
 //! has the format.
 
 use crate::aggregate::State;

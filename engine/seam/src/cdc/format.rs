@@ -1,4 +1,4 @@
-//! The parts of the record format that both the engine and the sinks need. `docs/formats/cdc.md` describes all of it.
+//! The parts of the record format that both the engine and the sinks need. `docs/reference/cdc-records.md` describes all of it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -2,7 +2,7 @@
 //!
 //! While a page is in memory, its value reports each change to a [`Draft`], which tracks the parts of the base that are left.
 //! The delta then refers to these parts, and has all other bytes itself. The engine applies it whenever it reads the page.
-//! Format: `docs/formats/cold-values.md`.
+//! Format: `docs/internals/formats/cold-values.md`.
 //! Invariant: a base is never a delta. Each delta replaces the previous one, so a page never needs more than two reads.
 //! Source: the delta records of Levandoski, Lomet and Sengupta, "LLAMA: A Cache/Storage Subsystem for Modern Hardware" (2013).
 

@@ -1,4 +1,4 @@
-"""The child process that runs all simulations. See docs/testing/simulator-protocol.md."""
+"""The child process that runs all simulations. See docs/reference/simulator-protocol.md."""
 
 from __future__ import annotations
 

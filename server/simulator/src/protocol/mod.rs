@@ -1,6 +1,6 @@
 //! The program `dovetail-simulator`: the public API as requests and replies in RESP.
 //!
-//! `docs/testing/simulator-protocol.md` describes each request.
+//! `docs/reference/simulator-protocol.md` describes each request.
 
 mod arguments;
 mod session;
@@ -23,7 +23,7 @@ Usage: dovetail-simulator [--help | --version]
 
 Runs Dovetail servers on a simulated network and clock, for tests in any language. It reads
 requests in RESP from standard input, answers on standard output, and exits at the end of
-the input. See docs/testing/simulator-protocol.md.";
+the input. See docs/reference/simulator-protocol.md.";
 
 /// Runs the program `dovetail-simulator` with these arguments, the first of which is its name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {

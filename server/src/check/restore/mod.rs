@@ -15,7 +15,7 @@
 //! - A damaged file counts as a missing one, so another base or timeline can take its place.
 //!
 //! Cost: the files are read once, and no command is executed.
-//! Source: `docs/formats/history.md`.
+//! Source: `docs/internals/formats/history.md`.
 
 mod history;
 mod list;

@@ -1,6 +1,6 @@
 //! Transcripts: text files with commands and their exact replies.
 //!
-//! `docs/contributing/transcripts.md` describes the format. `DOVETAIL_TRANSCRIPTS` selects
+//! `docs/internals/contributing/transcripts.md` describes the format. `DOVETAIL_TRANSCRIPTS` selects
 //! files, and `DOVETAIL_RECORD=1` rewrites their replies with those of the server under test.
 
 mod notation;

@@ -1,6 +1,6 @@
 //! The index of a checkpoint, from which the next process gets all values back without reading them.
 //!
-//! `docs/formats/cold-log.md` has the format.
+//! `docs/internals/formats/cold-log.md` has the format.
 
 mod read;
 mod write;

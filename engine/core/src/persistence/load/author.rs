@@ -1,7 +1,7 @@
 //! Works out which server has written a command of the AOF, for the few commands whose meaning depends on that.
 //!
 //! Redis and each version of Dovetail append to the files that they find, so one file can have several authors. The rules
-//! are listed in `docs/formats/aof.md`. If they leave a doubt that matters, the operator names the author in a file.
+//! are listed in `docs/internals/formats/aof.md`. If they leave a doubt that matters, the operator names the author in a file.
 
 use super::source::FileSource;
 use crate::persistence::copies::MARK_FIELD;

@@ -1,7 +1,7 @@
 //! The bytes of a seed: the files of the cold store, then the checkpoint, a checksum, and a mark.
 //!
 //! Format: a file is `[length of the name, 1 B] [name] [length, 8 B] [bytes]`. The checkpoint has an empty name. The CRC-64
-//! of all files and the mark follow it, as after a diskless snapshot. `docs/formats/checkpoint.md` has the whole exchange.
+//! of all files and the mark follow it, as after a diskless snapshot. `docs/internals/formats/checkpoint.md` has the whole exchange.
 
 use crate::persistence::{ReceivedSeed, Seed, with_file};
 use crate::replication::stream::history::ReplicationId;

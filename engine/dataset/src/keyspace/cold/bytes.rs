@@ -2,7 +2,7 @@
 //!
 //! Format: `[form, 1 B] [tag of the record, 1 B] [length of the key, 4 B, little-endian] [key] [value]`. The key is
 //! there for snapshots, which read the store from front to end. The store detects damage. Checkpoints keep these bytes across
-//! upgrades, so a changed format needs a new form: see `docs/formats/cold-values.md`.
+//! upgrades, so a changed format needs a new form: see `docs/internals/formats/cold-values.md`.
 
 use crate::keyspace::Entry;
 use crate::rdb::VerifyChecksum;

@@ -2,7 +2,7 @@
 //!
 //! Shape: the data that an ordinary snapshot lacks are in auxiliary fields ([`CheckpointField`]),
 //! which [`CheckpointWriter`] writes. At startup the server first gives the index to the store
-//! ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/formats/checkpoint.md`
+//! ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/internals/formats/checkpoint.md`
 //! has the format.
 //! Invariant: a checkpoint names only handles that the store had when it began. So while one is written, a record is captured
 //! before it, or any of its pages, is spilled.

@@ -2,7 +2,7 @@
 //!
 //! Shape: this file has the key and the list of pages, which are the same for all types. Each type has its own bytes
 //! (`Pageable::save_directory`). Elements that have no page are in the list with their bytes, and go to the store when they are
-//! loaded. So a type only has to build a value whose pages are all cold. `docs/formats/cold-values.md` has the format.
+//! loaded. So a type only has to build a value whose pages are all cold. `docs/internals/formats/cold-values.md` has the format.
 //! Invariant: the bytes are not trusted, because the checksum of the file is verified only at its end.
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Dictionaries in checkpoints. A cold string stays compressed, so a start from a checkpoint needs its dictionary.
 //!
 //! Format of one field: `[number, 1 B] [length of the backend's name, 1 B] [name] [dictionary]`. The oldest dictionary comes
-//! first. See `docs/formats/checkpoint.md`.
+//! first. See `docs/internals/formats/checkpoint.md`.
 
 use crate::keyspace::Keyspace;
 use crate::keyspace::cold::ColdKeyError;

@@ -1,7 +1,7 @@
 //! Arrays: texts at indexes from 0 to 2^64 - 2, with holes between them, and a cursor for inserting.
 //!
 //! Shape: the indexes are cut into slices of equal size (`slice`). A `directory` has those with elements, and `cells` has the bytes.
-//! `docs/decisions/0043-arrays.md` has the reasons.
+//! `docs/internals/decisions/0043-arrays.md` has the reasons.
 
 mod cells;
 mod directory;

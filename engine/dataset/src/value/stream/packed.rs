@@ -2,7 +2,7 @@
 //!
 //! The form in snapshots loses details that clients can notice. For example, deleted entries count towards the limits
 //! of a node. Without them, later entries would go to other nodes, and approximate trimming would remove other entries.
-//! `docs/formats/cold-values.md` has the format.
+//! `docs/internals/formats/cold-values.md` has the format.
 
 use super::node::Node;
 use super::number::{push, push_id, take_id, try_take};

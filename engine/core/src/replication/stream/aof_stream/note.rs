@@ -1,4 +1,4 @@
-//! The annotations that describe the replication stream in an AOF; see `docs/formats/aof.md`.
+//! The annotations that describe the replication stream in an AOF; see `docs/internals/formats/aof.md`.
 
 use super::messages::Messages;
 use crate::persistence::STORED_OFFSET_LIMIT;

@@ -1,4 +1,4 @@
-//! Saves and loads the directory of a hash or a set. `docs/formats/cold-values.md` has the format.
+//! Saves and loads the directory of a hash or a set. `docs/internals/formats/cold-values.md` has the format.
 
 use super::{HashRange, Pages, SortedRuns, Table, elements_of_page, kept_bytes};
 use crate::value::directory::{IMPOSSIBLE, Rehashing, ensure};

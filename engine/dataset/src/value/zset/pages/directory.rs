@@ -1,4 +1,4 @@
-//! Saves and loads the directory of a sorted set. `docs/formats/cold-values.md` has the format.
+//! Saves and loads the directory of a sorted set. `docs/internals/formats/cold-values.md` has the format.
 
 use super::{Pages, Zset, kept_bytes, members_of_page};
 use crate::value::ElementHasher;

@@ -1,4 +1,4 @@
-//! Saves the links of a graph, and gives them back to the vectors after a restart. `docs/formats/rdb.md` has the format.
+//! Saves the links of a graph, and gives them back to the vectors after a restart. `docs/internals/formats/rdb.md` has the format.
 //!
 //! Shape: a saved node has the checksum of its vector, not the vector or a key. It goes to any waiting vector with that
 //! checksum, and is linked to those of its neighbours that have found theirs.
