@@ -6,6 +6,7 @@
 //! invalid. `#DT:open crc=<16 hex digits>` begins a new chain after bytes that have no checksum line. It repeats the
 //! checksum in the last checksum line. It also announces that the next batch ends with a checksum line.
 
+use crc_fast::CrcAlgorithm;
 use crc64fast::Digest;
 use dovetail_base::number::write_i64;
 use dovetail_memory::crc64_xz;
@@ -21,6 +22,8 @@ const CRC_DIGITS: usize = 16;
 pub(super) const CHECKSUM_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
 /// No checksum line is longer than this.
 pub(super) const LINE_BYTES_MAX: usize = 64;
+/// From this length on, the wide registers of `crc_fast` make up for its setup.
+const LONG_BATCH_BYTES: usize = 2048;
 /// The unit in which disks and file systems lose data.
 pub const SECTOR_BYTES: usize = 512;
 
@@ -136,11 +139,20 @@ static HEX_PAIRS: [[u8; 2]; 256] = {
 /// Computes the checksum of a batch of commands, chained to `previous`, the checksum of the batch before it.
 #[inline]
 pub(super) fn crc(previous: u64, bytes: &[u8]) -> u64 {
-    crc64_xz::with_prefix(previous, bytes).unwrap_or_else(|| {
-        let mut digest = begin(previous);
-        digest.write(bytes);
-        digest.sum64()
-    })
+    if bytes.len() < LONG_BATCH_BYTES
+        && let Some(sum) = crc64_xz::with_prefix(previous, bytes)
+    {
+        return sum;
+    }
+    crc_by_library(previous, bytes)
+}
+
+#[inline(never)]
+fn crc_by_library(previous: u64, bytes: &[u8]) -> u64 {
+    let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc64Xz);
+    digest.update(&previous.to_le_bytes());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 /// Whether changing a single byte of a batch with `len` bytes, or of its checksum, can turn one of these checksums into the other.

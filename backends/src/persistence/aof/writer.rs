@@ -20,6 +20,9 @@ const IDLE_AFTER: Micros = Micros::from_millis(100);
 const LONG_DELAY: Micros = Micros::from_secs(2);
 /// The maximum capacity that the batch's buffer keeps after a write.
 const BUFFER_KEPT_BYTES: usize = 1 << 20;
+/// `memcpy` uses `rep movsb` for more than this. On some AMD processors, that takes several times as long if the target is a few
+/// bytes further into its page than the source, as it is behind the line that announces a batch.
+const COPIED_BYTES_MAX: usize = 2000;
 /// The event loop waits for a write job for this share of the time since the previous write, up to a limit. A wait below the
 /// minimum would not outlast the thread's wakeup.
 const JOB_WAIT_SHARE: u64 = 8;
@@ -240,7 +243,10 @@ impl Writer {
             write::timestamp(bytes, i64::try_from(second).unwrap_or(i64::MAX));
             self.second = Some(second);
         }
-        bytes.extend_from_slice(records);
+        bytes.reserve(records.len());
+        for piece in records.chunks(COPIED_BYTES_MAX) {
+            bytes.extend_from_slice(piece);
+        }
 
         if settings.checksums {
             checksums.append_line(bytes, from);
