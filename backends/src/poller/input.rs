@@ -1,7 +1,7 @@
 //! Input that a poller has received, but cannot deliver yet.
 
 use crate::sys::alloc::uncounted;
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -21,6 +21,23 @@ pub(super) struct Input {
 
 #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
 impl Input {
+    /// Lets `fill` write up to `len` bytes into a new buffer. Returns that, and the result of `fill`.
+    pub(super) fn with_room<T>(len: usize, fill: impl FnOnce(&mut Vec<u8>) -> T) -> (Self, T) {
+        uncounted(|| {
+            let mut buffer = Vec::with_capacity(len);
+            let result = fill(&mut buffer);
+            // Neither conversion copies.
+            let bytes = Bytes::from(buffer).into();
+            (
+                Self {
+                    bytes,
+                    read_ahead: 0,
+                },
+                result,
+            )
+        })
+    }
+
     /// The sum of [`Self::count_as_read_ahead`] over all buffers of this process.
     pub(super) fn all_read_ahead() -> usize {
         READ_AHEAD_BYTES.load(Ordering::Relaxed)

@@ -285,7 +285,7 @@ impl<S: ReadySource> Readiness<S> {
             Ok(len) => {
                 conn.allowance.spend(iteration, len);
                 match conn.allowance.share {
-                    Share::Client => iteration.add(len),
+                    Share::Client | Share::Bulk => iteration.add(len),
                     Share::Server if conn.allowance.left(iteration) > 0 => {}
                     Share::Server => self.busy_servers.push(Ready {
                         token: id.to_bits(),

@@ -69,7 +69,7 @@ use dovetail_config::Locality;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{
-    CertificateUsers, Close, Endpoint, Event, Reading, SocketInfo, SystemError,
+    CertificateUsers, Close, Endpoint, Event, Reading, Share, SocketInfo, SystemError,
 };
 
 /// The other end of a connection: a client or another server.
@@ -85,6 +85,7 @@ struct Peer {
     unread: Vec<ReplyBuf>,
     /// Whether the engine has stopped reading from this peer. The rig delivers its input all the same.
     is_input_paused: bool,
+    share: Share,
     closed: Option<Close>,
 }
 
@@ -144,6 +145,7 @@ impl Rig {
             unread_bytes: None,
             unread: Vec::new(),
             is_input_paused: false,
+            share: Share::Client,
             closed: None,
         });
         id
@@ -233,6 +235,7 @@ impl Rig {
                     self.engine.on_connect_started(ticket, result);
                 }
                 Action::Close(conn, how) => self.peers[conn.index()].closed = Some(how),
+                Action::SetShare(conn, share) => self.peers[conn.index()].share = share,
                 Action::Pause(conn, reading) => {
                     self.peers[conn.index()].is_input_paused = reading == Reading::Off
                 }

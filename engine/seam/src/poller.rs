@@ -114,7 +114,8 @@ pub trait Poller {
     /// Stops or resumes reading.
     fn pause(&mut self, conn: ConnId, reading: Reading);
 
-    /// Changes the share of a connection, because its peer has turned out to be another server.
+    /// Changes the share of a connection, because its peer has turned out to be another server, or its arguments have
+    /// changed their size.
     fn set_share(&mut self, conn: ConnId, share: Share);
 
     /// Closes the connection; [`Event::Closed`] follows when the kernel no longer uses the socket. A graceful close

@@ -128,6 +128,7 @@ macro_rules! poller {
             listeners::several_wakes_are_merged_and_a_later_wake_gives_a_new_event [],
             scheduling::a_client_delivers_one_share_in_an_iteration [8],
             scheduling::a_server_has_a_larger_share [8],
+            scheduling::a_client_with_bulk_input_has_a_larger_share [8],
             scheduling::more_clients_than_an_iteration_holds_are_served_in_turn [8],
             scheduling::a_backlog_of_input_and_output_ends_without_new_input [8, 9],
             scheduling::a_listener_accepts_one_share_in_an_iteration [8],

@@ -48,7 +48,7 @@ impl<S: RingSource> Uring<S> {
             }
             _ => {
                 conn.requests.is_receiving = true;
-                let is_client = conn.allowance.share == Share::Client;
+                let is_client = conn.allowance.share != Share::Server;
                 if !is_client {
                     self.ring.grow_pool_for(SERVER_BUFFERS);
                 }
@@ -117,33 +117,40 @@ impl<S: RingSource> Uring<S> {
             && conn.fill.is_none()
             && !conn.has_kept()
             && !self.is_releasing;
-        if is_wanted && lease.len() <= conn.allowance.left(iteration) {
+        let left = conn.allowance.left(iteration);
+        if !is_wanted || lease.len() > left {
+            self.keep(id, &lease);
+        } else if !has_more && (Share::Client.bytes()..left).contains(&lease.len()) {
+            self.receive_rest_of_share(id, &lease, left);
+        } else {
             conn.allowance.spend(iteration, lease.len());
             iteration.add(lease.len());
-            if !has_more
-                && conn.allowance.share == Share::Server
-                && lease.len() >= Share::Client.bytes()
-            {
-                self.receive_rest_of_share(id);
+            if conn.allowance.share == Share::Bulk && lease.len() >= Share::Client.bytes() {
+                // After a single receive, the share arrives in one piece.
+                self.stop_receiving(id);
             }
             return Processed::Bytes(id, lease);
         }
-
-        self.keep(id, &lease);
         self.ring.give_back(lease);
         Processed::Nothing
     }
 
-    /// Buffers what else a server may deliver in this iteration. Without multishot, the ring brings only one buffer.
+    /// Buffers a full `lease` and what follows it in the socket, up to `share` bytes in all. A single receive brings only one
+    /// buffer of the pool, and the engine would have to copy the requests that its end splits.
     #[cold]
-    fn receive_rest_of_share(&mut self, id: ConnId) {
+    fn receive_rest_of_share(&mut self, id: ConnId, lease: &Lease, share: usize) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
         };
-        let mut rest = Vec::with_capacity(Share::Server.bytes());
+
         self.ring.count_call();
-        match socket::recv_behind(conn.fd.as_fd(), &mut rest, Share::Server.bytes()) {
-            Ok(_) => conn.undelivered.extend_from_slice(&rest),
+        let received;
+        (conn.undelivered, received) = Input::with_room(share, |buffer| {
+            buffer.extend_from_slice(self.ring.bytes(lease));
+            socket::recv_behind(conn.fd.as_fd(), buffer, share - lease.len())
+        });
+        match received {
+            Ok(_) => {}
             Err(fault) if would_block(fault) || is_interrupted(fault) => {}
             // The next receive finds the end of the stream, and reports this error.
             Err(fault) => conn.note_fault(fault),
@@ -188,7 +195,7 @@ impl<S: RingSource> Uring<S> {
         if taken < bytes.len() {
             conn.undelivered.extend_from_slice(&bytes[taken..]);
             // A server sends the writes of all its clients. Its bursts must not slow down the clients here.
-            if conn.allowance.share == Share::Client {
+            if conn.allowance.share != Share::Server {
                 conn.undelivered.count_as_read_ahead(bytes.len() - taken);
             }
             conn.requests.single_receives = BUSY_RECEIVES;

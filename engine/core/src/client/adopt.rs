@@ -12,6 +12,7 @@ const KEPT: SessionFlags = SessionFlags::TESTED
     .union(SessionFlags::NO_EVICT)
     .union(SessionFlags::NO_TOUCH)
     .union(SessionFlags::LONG_PIPELINE)
+    .union(SessionFlags::BULK_SHARE)
     .union(SessionFlags::CAPA_REDIRECT)
     .union(SessionFlags::READS_REPLICA);
 

@@ -121,6 +121,8 @@ bitflags! {
         const OUTPUT_LOST = 1 << 50;
         /// The client has closed or reset its connection during CLIENT PAUSE, a failover or a shutdown.
         const LEFT_DURING_PAUSE = 1 << 51;
+        /// The poller gives the client `Share::Bulk`.
+        const BULK_SHARE = 1 << 52;
     }
 }
 

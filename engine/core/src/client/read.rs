@@ -4,6 +4,7 @@
 //! connection and continued with the next bytes. So is all input of a client that waits.
 
 use super::batch::{Frame, LargeArg, RunEnd, frame_batch, prefetch_keys, run_batch};
+use super::connection::Conn;
 use super::cross_client_batch::CrossClientBatch;
 use super::flags::SessionFlags;
 use super::input::Partial;
@@ -16,11 +17,16 @@ use dovetail_base::ConnId;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
-use dovetail_seam::poller::AFTER_VALUE_BYTES;
+use dovetail_seam::poller::{AFTER_VALUE_BYTES, Share};
 
 /// A closed client must log in within this many requests, or the rest is dropped. Nobody gets its errors, so the output limit
 /// that stops other strangers would never stop it.
 const LOGIN_REQUESTS_MAX: usize = 8;
+
+/// Less input says too little about a client to change its share. A TLS record has more.
+const SAMPLE_BYTES_MIN: usize = Share::Client.bytes() / 2;
+/// With arguments of this average length, a bulk share has fewer of them than the usual share of a flood of small requests.
+const BULK_ARG_BYTES: usize = 256;
 
 /// The length of the line end that follows each argument.
 const CRLF_BYTES: usize = 2;
@@ -289,7 +295,7 @@ impl Requests {
         } else {
             0
         };
-        let mut requests = 0;
+        let (mut requests, mut args) = (0, 0);
 
         let end = loop {
             frames.clear();
@@ -317,6 +323,7 @@ impl Requests {
                     server.clients.close_now(id);
                     break RunEnd::Closing;
                 }
+                args += parser.argv().0.len();
                 parser.forget();
             }
             match stop {
@@ -336,6 +343,15 @@ impl Requests {
             }
         };
 
+        if bytes.len() >= SAMPLE_BYTES_MIN {
+            let has_run_all = matches!(end, RunEnd::NeedsInput(_) | RunEnd::Large(_));
+            let args = args + parser.argv().0.len();
+            choose_share(
+                server,
+                id,
+                has_run_all && args * BULK_ARG_BYTES <= bytes.len(),
+            );
+        }
         server.stats.count_pipeline(requests);
         self.frames = frames;
         server.return_output(id, output);
@@ -364,6 +380,27 @@ impl Requests {
         }
         server.clients.close_after_reply(id);
     }
+}
+
+/// Gives a client the bulk share of input, or takes it away. Other servers keep theirs, and strangers get none.
+#[cold]
+fn choose_share(server: &mut ServerState, id: ConnId, is_bulk: bool) {
+    let exempt = SessionFlags::REPLICA | SessionFlags::SLOT_PEER | SessionFlags::AUTH_REQUIRED;
+    let Some(Conn { session, .. }) = server.clients.get_mut(id) else {
+        return;
+    };
+    if session.has(SessionFlags::BULK_SHARE) == is_bulk || session.has(exempt) || id.is_link() {
+        return;
+    }
+
+    let share = if is_bulk {
+        session.set_flags(SessionFlags::BULK_SHARE);
+        Share::Bulk
+    } else {
+        session.clear_flags(SessionFlags::BULK_SHARE);
+        Share::Client
+    };
+    server.out.actions.push(Action::SetShare(id, share));
 }
 
 /// Whether a client has closed its connection, and may run nothing until it has logged in.

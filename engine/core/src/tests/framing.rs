@@ -4,7 +4,31 @@ use super::{Rig, parts_with, wire};
 use crate::stats::Counter;
 use dovetail_base::rng::Rng;
 use dovetail_resp::LARGE_ARG_BYTES;
+use dovetail_seam::poller::Share;
 use dovetail_test_depth::by_depth;
+
+#[test]
+fn only_long_arguments_earn_the_bulk_share() {
+    let mut rig = Rig::new();
+    let client = rig.connect();
+    let large = wire(&[b"SET", b"page", &[b'v'; 8000]]);
+    let small = wire(&[b"SET", b"counter", b"1"]);
+    let mut many_keys: Vec<&[u8]> = vec![b"DEL"];
+    many_keys.resize(3000, b"counter");
+
+    for (input, share) in [
+        (large.clone(), Share::Client),
+        (large.repeat(3), Share::Bulk),
+        (small.clone(), Share::Bulk),
+        (small.repeat(700), Share::Client),
+        (large.repeat(3), Share::Bulk),
+        (wire(&many_keys), Share::Client),
+    ] {
+        rig.send(client, &input);
+        rig.end_iteration();
+        assert_eq!(rig.peers[client].share, share, "{} bytes", input.len());
+    }
+}
 
 /// If they did not wait, the commands after a blocking one would run before it.
 #[test]

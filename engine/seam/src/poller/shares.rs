@@ -24,6 +24,9 @@ pub const AFTER_VALUE_BYTES: usize = 256;
 pub enum Share {
     /// The share of a client: a few hundred small requests.
     Client,
+    /// The share of a client whose last requests had few arguments for their size. They take little time for each byte, so the
+    /// iterations and sends of a smaller share would cost more than they do.
+    Bulk,
     /// The share of another server, such as a replica's primary, which sends the writes of all its clients.
     Server,
 }
@@ -44,6 +47,7 @@ impl Share {
     pub const fn bytes(self) -> usize {
         match self {
             Self::Client => 24 * 1024,
+            Self::Bulk => 192 * 1024,
             Self::Server => ITERATION_BYTES,
         }
     }

@@ -81,15 +81,23 @@ pub fn a_client_delivers_one_share_in_an_iteration<S: Environment>() {
 }
 
 pub fn a_server_has_a_larger_share<S: Environment>() {
+    expect_larger_share::<S>(Share::Server);
+}
+
+pub fn a_client_with_bulk_input_has_a_larger_share<S: Environment>() {
+    expect_larger_share::<S>(Share::Bulk);
+}
+
+fn expect_larger_share<S: Environment>(share: Share) {
     let (mut fixture, mut all) = flooders::<S>(1);
-    fixture.poller.set_share(all[0].conn, Share::Server);
+    fixture.poller.set_share(all[0].conn, share);
 
     let mut largest = 0;
     fixture.repeat_until(
         "an iteration brings more than a client's share",
         |fixture| {
             largest = largest.max(flood(fixture, &mut all, 2 * ITERATION_BYTES)[0]);
-            assert!(largest <= input_max::<S>(Share::Server), "{largest} bytes");
+            assert!(largest <= input_max::<S>(share), "{largest} bytes");
             largest > input_max::<S>(Share::Client) && all[0].received > 4 * ITERATION_BYTES
         },
     );
