@@ -2,16 +2,18 @@
 //!
 //! Each step returns at once if it has nothing to do. The function after it says when it is due next. The event loop sleeps
 //! until the earliest of these times, or until there is an event, so **a job without its deadline stalls on an idle server**.
-//! [`Engine::check_deadlines`] finds such a job if it works on the keyspace. An iteration that has only run data commands, and has
-//! nothing to propagate, skips most steps until then (`dormant`).
+//! [`Engine::check_deadlines`] finds such a job if it works on the keyspace. An iteration that has only run data commands
+//! skips most steps until then (`dormant`), unless their [`Due`] says otherwise.
 //!
 //! A request can leave a script suspended, with the dataset changed only in part. The iteration then ends as `suspended`
 //! says. So only the steps that run requests are followed by that question, and the other steps never see a suspended script.
 
 mod dormant;
+mod due;
 mod suspended;
 
 pub(crate) use dormant::DormantSteps;
+pub(crate) use due::{Due, Trigger};
 
 use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, next_end_of_wait, retry_due_clients,
@@ -75,8 +77,14 @@ impl Engine {
             self.run_cron();
         }
         self.run_keyspace_jobs();
-        // Ask again: the keys that a job has removed must be propagated in this iteration.
-        if self.skips_dormant_steps() {
+        // Ask again each time: the jobs and the changes can leave work for the other steps.
+        if self.server.dormant_steps.has_received_changes() && self.skips_dormant_steps() {
+            self.replicator.make_changes(&mut self.server);
+            if self.server.is_unit_suspended() {
+                return self.end_suspended_iteration();
+            }
+        }
+        if self.skips_dormant_steps() && self.pass_on_changes() {
             free_memory(&mut self.server);
             return self.close_clients();
         }
@@ -105,6 +113,25 @@ impl Engine {
         prepare_next_turns(&mut self.server);
     }
 
+    /// Passes the changes of an iteration whose other steps are dormant to the AOF, and then to the replicas. Returns whether
+    /// those steps stay dormant.
+    #[inline]
+    fn pass_on_changes(&mut self) -> bool {
+        if !self.has_changes_to_pass_on() {
+            return true;
+        }
+
+        let server = &mut self.server;
+        flush_aof(server);
+        self.replicator.stream_changes(server);
+
+        let due = Due::first([
+            next_aof_flush(&server.persistence),
+            self.replicator.stream_due(server),
+        ]);
+        self.extend_dormancy(due)
+    }
+
     /// When the first step is due, if there is no event before.
     #[inline]
     pub(crate) fn next_step_due(&self) -> Micros {
@@ -118,16 +145,19 @@ impl Engine {
     }
 
     /// When the first of the steps is due that can be dormant.
-    fn other_steps_due(&self) -> Micros {
+    fn other_steps_due(&self) -> Due {
         let server = &self.server;
-        earliest([
-            self.links.due(),
-            next_deferred_shutdown(&server.shutdown, &server.persistence),
-            self.migrate_due(),
+        Due::first([
+            self.links.due(server),
+            Due::only_at(next_deferred_shutdown(
+                &server.shutdown,
+                &server.persistence,
+            )),
+            Due::only_at(self.migrate_due()),
             self.clients_due(),
-            server.cron.due(),
+            Due::only_at(server.cron.due()),
             self.background_jobs_due(),
-            at_once_if(may_leave_primary(&server.clients)),
+            Due::only_at(at_once_if(may_leave_primary(&server.clients))),
             next_aof_flush(&server.persistence),
             self.replication_due(),
             self.cluster_due(),
@@ -268,13 +298,15 @@ impl Engine {
     }
 
     #[inline]
-    fn clients_due(&self) -> Micros {
+    fn clients_due(&self) -> Due {
         let server = &self.server;
-        earliest([
+        let deadline = earliest([
             server.clients.next_turn_due(),
             next_end_of_wait(server),
             at_once_if(server.clients.any_awaits(Awaited::Slice)),
-        ])
+        ]);
+        let polls = server.is_unit_suspended() || server.outputs.has_delayed_replies();
+        Due::only_at(deadline).and_after(Trigger::Request, polls)
     }
 
     /// Runs the periodic work of all features, `hz` times a second.
@@ -364,13 +396,13 @@ impl Engine {
     }
 
     #[inline]
-    fn background_jobs_due(&self) -> Micros {
+    fn background_jobs_due(&self) -> Due {
         let server = &self.server;
-        earliest([
+        Due::first([
             next_snapshot_step(server),
             self.loader.due(server),
-            at_once_if(server.persistence.is_switch_scheduled()),
-            at_once_if(server.persistence.is_backup_due()),
+            Due::only_at(at_once_if(server.persistence.is_switch_scheduled())),
+            Due::only_at(at_once_if(server.persistence.is_backup_due())),
         ])
     }
 
@@ -417,9 +449,9 @@ impl Engine {
     }
 
     #[inline]
-    fn replication_due(&self) -> Micros {
+    fn replication_due(&self) -> Due {
         let server = &self.server;
-        self.replicator.due(server).min(next_shutdown_step(server))
+        Due::first([self.replicator.due(server), next_shutdown_step(server)])
     }
 
     /// Runs the cluster bus, which tells the other nodes the newest replication offset, and follows its decisions.
@@ -434,18 +466,24 @@ impl Engine {
 
     /// Includes the work that the other steps do only in a cluster.
     #[inline]
-    fn cluster_due(&self) -> Micros {
+    fn cluster_due(&self) -> Due {
         let server = &self.server;
         if server.cluster.is_none() {
-            return NEVER;
+            return Due::only_at(NEVER);
         }
-        earliest([
+
+        let deadline = earliest([
             self.node.next_migration_step(server),
             self.fanouts.due(server),
             self.node.next_deletion(server),
             next_bus_tick(server),
             self.node.next_view(server),
-        ])
+        ]);
+        // The bus announces the replication offset. A migration follows all writes, and `nodes.conf` is polled.
+        let is_busy = !server.migrations.is_idle() || !server.is_cluster_settled();
+        Due::only_at(deadline)
+            .and_after(Trigger::Change, true)
+            .and_after(Trigger::Request, is_busy)
     }
 
     /// Serves WAIT, WAITAOF and change data capture. Only now is it known which changes are on disk and on the replicas.
@@ -471,8 +509,11 @@ impl Engine {
     }
 
     #[inline]
-    fn other_clients_due(&self) -> Micros {
-        self.http_clients.due().min(next_relay(&self.server))
+    fn other_clients_due(&self) -> Due {
+        Due::first([
+            Due::only_at(self.http_clients.due()),
+            next_relay(&self.server),
+        ])
     }
 
     /// Closes the connections that use too much memory, or were marked for closing.

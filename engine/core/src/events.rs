@@ -9,7 +9,7 @@ use crate::cluster::{is_for_bus, pass_to_bus};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::persistence::feed_snapshot;
 use crate::process::use_poller;
-use crate::replication::{forget_replica, on_inquiry_event, on_member_event};
+use crate::replication::{forget_replica, is_stream_of_primary, on_inquiry_event, on_member_event};
 use crate::shutdown::handle_signals;
 use dovetail_base::{ConnId, ListenerPurpose};
 use dovetail_seam::machine::{Action, ConnectTicket};
@@ -63,11 +63,17 @@ impl Engine {
             match self.requests.on_received(server, conn, bytes) {
                 Origin::Client => return,
                 Origin::SlotPeer => self.node.on_slot_peer_received(server, conn, bytes),
+                Origin::Other if is_stream_of_primary(server, conn) => {
+                    server.dormant_steps.note_received_changes();
+                    return self.pass_on(&Event::Received { conn, bytes });
+                }
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
             }
             return self.server.dormant_steps.wake();
         }
-        server.dormant_steps.wake();
+        if !matches!(event, Event::Filling { .. } | Event::Filled { .. }) {
+            server.dormant_steps.wake();
+        }
 
         // Collected requests arrived before this event, so they run first.
         self.requests.run_cross_client_batch(server);

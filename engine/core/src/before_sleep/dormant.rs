@@ -1,20 +1,18 @@
 //! Dormant steps: an iteration that has only run data commands skips most steps of `before_sleep`.
 //!
 //! Asking all features for work takes more code than a lone request itself, and pushes it out of the instruction cache. So after
-//! each iteration, the steps become *dormant*, except the jobs on the keyspace and the closing of clients. For a dormant step, it
-//! is as if the event loop still slept. All of them wake together:
+//! each iteration, the steps become *dormant*, except the jobs on the keyspace, the path of a change from the primary to the AOF and
+//! the replicas, and the closing of clients. For a dormant step, it is as if the event loop still slept. All of them wake together:
 //!
-//! - when the first of them is due, or an iteration runs no command;
-//! - on any event but the input of a client;
+//! - when the first of them is due, or its [`Trigger`] has happened, or an iteration has had nothing to run;
+//! - on any event but the input of a client and the stream of the primary;
 //! - when a server command runs, a command has effects or needs all checks, or the server acts by itself (`ServerState::ctx`);
-//! - when a change is propagated or waits to be announced, or a client is parked or ready.
-//!
-//! So a new step needs nothing but its deadline, unless data commands can give it work in yet another way. Then list its feature
-//! in [`Engine::must_follow_requests`].
+//! - when a change waits to be announced, or a client is parked or ready.
 //!
 //! Invariant: a dormant step has no work, and its deadline has not come closer. With debug assertions, each wait checks the
 //! deadlines. [`Engine::check_deadlines`] also runs the steps that were skipped, and fails if they leave a trace.
 
+use super::{Due, Trigger};
 use crate::Engine;
 use crate::client::Conn;
 use crate::server_state::ServerState;
@@ -35,6 +33,10 @@ struct Dormancy {
     records_end: u64,
     /// The number of commands at the end of the last iteration.
     commands: u64,
+    /// Whether a change wakes them.
+    follows_changes: bool,
+    /// Whether the primary has sent changes that are not passed on yet.
+    has_received_changes: bool,
 }
 
 impl DormantSteps {
@@ -42,6 +44,21 @@ impl DormantSteps {
     #[inline]
     pub(crate) const fn wake(&mut self) {
         self.0 = None;
+    }
+
+    /// Notes that a part of the primary's stream has arrived.
+    #[inline]
+    pub(crate) const fn note_received_changes(&mut self) {
+        match &mut self.0 {
+            Some(dormancy) if !dormancy.follows_changes => dormancy.has_received_changes = true,
+            _ => self.wake(),
+        }
+    }
+
+    /// Whether the steps are dormant, and the primary's changes must be executed.
+    #[inline]
+    pub(super) fn has_received_changes(&self) -> bool {
+        self.0.is_some_and(|dormancy| dormancy.has_received_changes)
     }
 
     /// When the steps have last run, if they are dormant.
@@ -58,8 +75,8 @@ impl Engine {
         let server = &mut self.server;
         // Whoever wakes the event loop without a request, such as the thread of a disk, has work for some step.
         let skips = undisturbed(server).is_some_and(|dormancy| {
-            server.now.monotonic < dormancy.until
-                && server.stats.counter(Counter::Commands) != dormancy.commands
+            let has_run = server.stats.counter(Counter::Commands) != dormancy.commands;
+            server.now.monotonic < dormancy.until && (has_run || dormancy.has_received_changes)
         });
         if !skips {
             server.dormant_steps.wake();
@@ -73,51 +90,58 @@ impl Engine {
         let commands = self.server.stats.counter(Counter::Commands);
         if let Some(dormancy) = &mut self.server.dormant_steps.0 {
             dormancy.commands = commands;
-        } else if !has_news(&self.server) && !self.must_follow_requests() {
-            self.server.dormant_steps.0 = Some(Dormancy {
-                since: self.server.now,
-                until: self.other_steps_due(),
-                records_end: self.server.propagation.end_offset(),
-                commands,
-            });
+            return;
         }
+        if has_news(&self.server) {
+            return;
+        }
+
+        let due = self.other_steps_due();
+        self.server.dormant_steps.0 = (due.trigger < Trigger::Request).then(|| Dormancy {
+            since: self.server.now,
+            until: due.at,
+            records_end: self.server.propagation.end_offset(),
+            commands,
+            follows_changes: due.trigger == Trigger::Change,
+            has_received_changes: false,
+        });
+    }
+
+    /// Whether the steps are dormant, and changes have been made or received since the last iteration.
+    #[inline]
+    pub(super) fn has_changes_to_pass_on(&self) -> bool {
+        let records_end = self.server.propagation.end_offset();
+        let dormancy = self.server.dormant_steps.0.as_ref();
+        dormancy.is_some_and(|it| it.has_received_changes || it.records_end != records_end)
+    }
+
+    /// Keeps the steps dormant after the changes were passed on, if `due` allows that. Returns whether they are.
+    #[inline]
+    pub(super) fn extend_dormancy(&mut self, due: Due) -> bool {
+        let server = &mut self.server;
+        let may_sleep = due.trigger == Trigger::Nothing && !has_news(server);
+        let Some(dormancy) = server.dormant_steps.0.as_mut().filter(|_| may_sleep) else {
+            server.dormant_steps.wake();
+            return false;
+        };
+
+        dormancy.until = dormancy.until.min(due.at);
+        dormancy.records_end = server.propagation.end_offset();
+        dormancy.has_received_changes = false;
+        true
     }
 
     /// Like [`Self::other_steps_due`], but asks no feature while the steps are dormant.
     #[inline]
     pub(super) fn dormant_steps_due(&self) -> Micros {
         let Some(dormancy) = undisturbed(&self.server) else {
-            return self.other_steps_due();
+            return self.other_steps_due().at;
         };
         debug_assert!(
-            dormancy.until <= self.other_steps_due().max(self.server.now.monotonic),
+            dormancy.until <= self.other_steps_due().at.max(self.server.now.monotonic),
             "a dormant step would miss its deadline"
         );
         dormancy.until
-    }
-
-    /// Whether a feature is in use whose steps must run in every iteration.
-    fn must_follow_requests(&self) -> bool {
-        let server = &self.server;
-        let aof = server.persistence.progress();
-
-        // These get work from reads, from writes that are not propagated, or from the input of a blocked client.
-        let watches_clients = server.keyspace.tier().is_some()
-            || server.stats.cdc().is_on()
-            || server.replication.is_linearizable()
-            || server.persistence.running_save().is_some()
-            || !server.migrations.is_idle()
-            || !server.debug_children.is_empty();
-        // These are polled, so skipping them would delay their progress.
-        let polls = server.is_unit_suspended()
-            || server.is_loading()
-            || server.replication.has_link()
-            || server.outputs.has_delayed_replies()
-            || aof.pending_syncs > 0
-            || aof.buffered > 0
-            || !server.is_cluster_settled();
-
-        watches_clients || polls
     }
 
     /// Runs the `skipped` steps of this iteration, if it has left them dormant, and asserts that they do nothing.
@@ -167,7 +191,7 @@ struct Trace {
     output_bytes: usize,
     blocked_clients: usize,
     actions: usize,
-    due: Micros,
+    due: Due,
     last_worker: Option<Job>,
 }
 
@@ -175,8 +199,9 @@ struct Trace {
 #[inline]
 fn undisturbed(server: &ServerState) -> Option<&Dormancy> {
     let dormancy = server.dormant_steps.0.as_ref()?;
-    let has_records = server.propagation.end_offset() != dormancy.records_end;
-    (!has_records && !has_news(server)).then_some(dormancy)
+    let is_triggered =
+        dormancy.follows_changes && server.propagation.end_offset() != dormancy.records_end;
+    (!is_triggered && !has_news(server)).then_some(dormancy)
 }
 
 /// Whether changed keys must be announced, or a client is parked or ready.

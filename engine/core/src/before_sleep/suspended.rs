@@ -60,15 +60,15 @@ impl Engine {
             NEVER
         };
         earliest([
-            self.links.due(),
+            self.links.due(server).at,
             at_once_if(is_script_ready(server)),
             migrate_due,
             server.clients.next_turn_due(),
-            next_aof_flush(&server.persistence),
+            next_aof_flush(&server.persistence).at,
             next_election_step(server),
             next_bus_tick(server),
-            self.store_driver.due(server),
-            self.other_clients_due(),
+            self.store_driver.due(server).at,
+            self.other_clients_due().at,
             at_once_if(has_clients_to_close(server)),
         ])
     }

@@ -3,9 +3,9 @@
 
 use crate::NEVER;
 use crate::admin::{InfoFields, View};
+use crate::before_sleep::Due;
 use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::cdc::ChangeSink;
 
@@ -19,8 +19,8 @@ impl Cdc {
 
     pub(crate) const fn tick(&mut self, _: &mut ServerState) {}
 
-    pub(crate) const fn due(&self, _: &ServerState) -> Micros {
-        NEVER
+    pub(crate) const fn due(&self, _: &ServerState) -> Due {
+        Due::only_at(NEVER)
     }
 }
 

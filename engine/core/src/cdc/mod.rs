@@ -36,6 +36,7 @@ mod status;
 pub(crate) use status::{CdcStatus, at_risk, info, lagging, omitting, uncounted_memory};
 
 use crate::NEVER;
+use crate::before_sleep::{Due, Trigger};
 use crate::cluster::settled_slots;
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
@@ -78,12 +79,14 @@ impl Cdc {
 
     /// When [`Self::tick`] must run next, unless the sink wakes the event loop.
     #[inline]
-    pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        match self.0.as_deref().map(|feed| &feed.state) {
+    pub(crate) fn due(&self, server: &ServerState) -> Due {
+        let deadline = match self.0.as_deref().map(|feed| &feed.state) {
             None | Some(State::Standby) => NEVER,
             Some(State::Closed { retry_at }) => *retry_at,
             Some(State::Open(publisher)) => publisher.due(server),
-        }
+        };
+        // The journal also has the writes that are not propagated.
+        Due::only_at(deadline).and_after(Trigger::Request, server.stats.cdc().is_on())
     }
 }
 

@@ -4,12 +4,12 @@
 use super::bgsave::{save_context, start_save};
 use super::state::AofMismatch;
 use crate::NEVER;
+use crate::before_sleep::{Due, Trigger};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{flush_propagation, flush_units, update_recording};
 use crate::persistence::PersistenceState;
 use crate::server_state::ServerState;
 use crate::stats::{Counter, note_disk_time};
-use dovetail_base::Micros;
 use dovetail_config::{Apply, BackendName, Changes, Config, SetError};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
@@ -57,8 +57,13 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
 }
 
 /// When [`flush_aof`] must run next, if no event comes before.
-pub(crate) fn next_aof_flush(persistence: &PersistenceState) -> Micros {
-    persistence.progress().next_deadline.unwrap_or(NEVER)
+#[inline]
+pub(crate) fn next_aof_flush(persistence: &PersistenceState) -> Due {
+    let aof = persistence.progress();
+    // If reads wait for the sync, they must learn which keys it has reached. Running writes and syncs are polled.
+    Due::only_at(aof.next_deadline.unwrap_or(NEVER))
+        .and_after(Trigger::Change, aof.delays_reads)
+        .and_after(Trigger::Request, aof.pending_syncs > 0 || aof.buffered > 0)
 }
 
 /// Tells the latency monitor how long writing the append-only file took, and whether an fsync or a save was running.

@@ -3,6 +3,7 @@
 use super::save::{FinishedSave, SaveContext};
 use super::schedule::DueSave;
 use super::state::{PersistenceState, RunningSave};
+use crate::before_sleep::{Due, Trigger};
 use crate::client::Throttle;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
@@ -270,11 +271,15 @@ pub(crate) fn release_writers(server: &mut ServerState) {
 
 /// When [`write_snapshot_slice`] or [`release_writers`] has work next.
 #[inline]
-pub(crate) fn next_snapshot_step(server: &ServerState) -> Micros {
-    if may_release_writers(server) || may_begin_again(server) {
-        return AT_ONCE;
-    }
-    server.persistence.next_slice().unwrap_or(NEVER)
+pub(crate) fn next_snapshot_step(server: &ServerState) -> Due {
+    let deadline = if may_release_writers(server) || may_begin_again(server) {
+        AT_ONCE
+    } else {
+        server.persistence.next_slice().unwrap_or(NEVER)
+    };
+    // A snapshot captures the old values of all writes, also of those that are not propagated.
+    let is_saving = server.persistence.running_save().is_some();
+    Due::only_at(deadline).and_after(Trigger::Request, is_saving)
 }
 
 /// The persistence state, and the context that a save needs.

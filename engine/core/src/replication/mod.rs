@@ -59,11 +59,12 @@ pub use stream::history::{Ancestors, ReplicationId};
 pub(crate) use stream::links::Links;
 pub use trust::{DataLossPolicy, DatasetSummary, ServerReport};
 
-use crate::AT_ONCE;
+use crate::before_sleep::{Due, Trigger};
 use crate::outbound::ConnectionEvent;
 use crate::persistence::{FinishedSave, Loaded, Loader, record_expired};
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::ConnectTicket;
 use primary::catch_up::continue_catching_up;
 use primary::disk_backlog::{DiskBacklog, limit_kept_files};
@@ -211,20 +212,26 @@ impl Replicator {
         self.snapshots.continue_sending_snapshots(server);
         self.disk_backlog.serve_replicas(server);
         let has_more_keys = quorum::repair::restate_keys(server);
-        let growth = self.sender.growth(&server.replication);
-        self.sender.send_changes(server);
+        self.stream_changes(server);
         self.sender.has_more_to_send |= has_more_keys;
-        if !server.replication.backlog.is_empty() {
-            describe_before_trimming(server);
-            measure_dataset_in_burst(server);
-            server.replication.trim(&server.config);
-            primary::memory_limit::limit_replica_memory(server, growth);
-        }
         if server.now.monotonic >= self.next_second {
             self.next_second = server.now.monotonic.plus(Micros::from_secs(1));
             check_replicas(server);
             limit_kept_files(server);
             warn_of_missing_modules(server);
+        }
+    }
+
+    /// Sends changes to the replicas that follow the stream, and drops those that the backlog need not keep.
+    #[inline]
+    pub(crate) fn stream_changes(&mut self, server: &mut ServerState) {
+        let growth = self.sender.growth(&server.replication);
+        self.sender.send_changes(server);
+        if !server.replication.backlog.is_empty() {
+            describe_before_trimming(server);
+            measure_dataset_in_burst(server);
+            server.replication.trim(&server.config);
+            primary::memory_limit::limit_replica_memory(server, growth);
         }
     }
 
@@ -238,30 +245,59 @@ impl Replicator {
 
     /// When replication has work next, if no event comes before.
     #[inline]
-    pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        // Do not wait for an event: the poller reports none if it could send everything at once.
-        if self.sender.has_more_to_send
-            || self.snapshots.has_more_to_send
-            || self.disk_backlog.has_more_to_read
-            || self.follower.can_continue_stream(server)
-        {
-            return AT_ONCE;
-        }
-
-        let due = next_failover_step(server)
-            .min(next_stall_wakeup(&server.replication))
+    pub(crate) fn due(&self, server: &ServerState) -> Due {
+        let replication = &server.replication;
+        let mut deadline = next_failover_step(server)
+            .min(next_stall_wakeup(replication))
             .min(next_restart_check(server))
-            .min(next_inquiry_step(&server.replication))
+            .min(next_inquiry_step(replication))
             .min(quorum::next_dismissal(server))
             .min(quorum::due(server))
             .min(next_election_step(server));
-        if server.replication.is_replica() || !server.replication.replicas.is_empty() {
-            due.min(self.next_second)
-                .min(next_contact(&server.replication))
-        } else {
-            due
+        if replication.is_replica() || !replication.replicas.is_empty() {
+            deadline = deadline
+                .min(self.next_second)
+                .min(next_contact(replication));
         }
+        if self.snapshots.has_more_to_send || self.disk_backlog.has_more_to_read {
+            deadline = AT_ONCE;
+        }
+
+        // In these states, a change is more than bytes for the stream. In a linearizable shard, even a read needs a round.
+        let follows_changes = replication.waits_for_acks()
+            || replication.pending_failover().is_some()
+            || replication.may_lack_data()
+            || replication.catch_up_goal().is_some()
+            || replication.aof_hold.is_some()
+            || replication.skipped_writes.has_peers();
+        let due = Due::only_at(deadline)
+            .and_after(Trigger::Change, follows_changes)
+            .and_after(Trigger::Request, replication.is_linearizable());
+        Due::first([due, self.stream_due(server)])
     }
+
+    /// The part of [`Self::due`] that [`Self::make_changes`] and [`Self::stream_changes`] can change.
+    #[inline]
+    pub(crate) fn stream_due(&self, server: &ServerState) -> Due {
+        // Do not wait for an event: the poller reports none if it could send everything at once.
+        let has_work = self.sender.has_more_to_send || self.follower.can_continue_stream(server);
+
+        let replication = &server.replication;
+        let mut replicas = replication.replicas.iter();
+        let only_streams = replicas.all(|row| matches!(row.stage, Stage::Online))
+            && self.follower.only_streams(replication);
+        Due::only_at(if has_work { AT_ONCE } else { NEVER })
+            .and_after(Trigger::Change, !only_streams)
+    }
+}
+
+/// Whether `conn` brings the stream of this server's primary.
+#[inline]
+pub(crate) fn is_stream_of_primary(server: &ServerState, conn: ConnId) -> bool {
+    matches!(
+        server.replication.primary_conn(),
+        Some(PrimaryConn::Online(ticket, _)) if server.outbound.ticket_of(conn) == Some(*ticket)
+    )
 }
 
 /// Lets an `auto` backlog grow with the dataset during a bulk load, without waiting for the next sample.

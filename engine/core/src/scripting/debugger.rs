@@ -9,6 +9,7 @@
 
 use super::eval::{RunningScript, SuspendedScript, time_of_slice};
 use crate::NEVER;
+use crate::before_sleep::{Due, Trigger};
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::server_state::ServerState;
@@ -220,7 +221,7 @@ fn relay_input(clients: &mut Clients, host: &mut dyn Host, id: ConnId) {
 
 /// When to retry passing input to a process forked for SCRIPT DEBUG that has not read it yet.
 #[inline]
-pub(crate) fn next_relay(server: &ServerState) -> Micros {
+pub(crate) fn next_relay(server: &ServerState) -> Due {
     let mut clients = server.debug_children.iter();
     let has_input = |id| {
         server
@@ -228,11 +229,13 @@ pub(crate) fn next_relay(server: &ServerState) -> Micros {
             .get(id)
             .is_some_and(|conn| !conn.input().is_empty())
     };
-    if clients.any(|id| has_input(*id)) {
+    let deadline = if clients.any(|id| has_input(*id)) {
         server.now.monotonic.plus(RELAY_AGAIN)
     } else {
         NEVER
-    }
+    };
+    // The input of such a client is only stored, and runs no command.
+    Due::only_at(deadline).and_after(Trigger::Request, !server.debug_children.is_empty())
 }
 
 fn relay_output(server: &mut ServerState, id: ConnId) {

@@ -5,6 +5,7 @@ mod state;
 
 pub(crate) use state::Shutdown;
 
+use crate::before_sleep::{Due, Trigger};
 use crate::client::{
     Requests, WritePause, pause_writes, resume_writes, run_ready_clients, wake_paused_clients,
 };
@@ -100,13 +101,15 @@ fn has_awaited_base(shutdown: &Shutdown, persistence: &PersistenceState) -> bool
 }
 
 /// When [`continue_shutdown`] must run next, if no event comes before.
-pub(crate) fn next_shutdown_step(server: &ServerState) -> Micros {
-    match server.shutdown.pending() {
+pub(crate) fn next_shutdown_step(server: &ServerState) -> Due {
+    let deadline = match server.shutdown.pending() {
         Some(_) if server.cron.is_paused() || is_saving_for_shutdown(server) => NEVER,
         Some(_) if has_handed_over(server) => AT_ONCE,
         Some(ending) => ending.deadline,
         None => NEVER,
-    }
+    };
+    // Each change moves the offset that the replicas must reach.
+    Due::only_at(deadline).and_after(Trigger::Change, server.shutdown.pending().is_some())
 }
 
 /// Ends the process after a signal. First waits until the replicas have all changes, and until DEBUG PAUSE-CRON is

@@ -1,7 +1,7 @@
 //! Which iterations skip the dormant steps, and the checks that find a step that was skipped wrongly.
 
-use super::Rig;
-use super::replication::{attach_replica, rig_with};
+use super::replication::{acknowledge, attach_replica, follow_primary, rig_with, stream_position};
+use super::{Rig, wire};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Machine as _;
 
@@ -10,7 +10,10 @@ impl Rig {
     fn skips_steps_for(&mut self, client: usize, request: &str) -> bool {
         self.millis += 1;
         self.run_one_turn(client, &[request]);
+        self.has_skipped_steps()
+    }
 
+    fn has_skipped_steps(&self) -> bool {
         let since = self.engine.server.dormant_steps.since();
         since.is_some_and(|since| since != self.now())
     }
@@ -80,7 +83,7 @@ fn a_timeout_is_kept_between_requests_that_skip_the_steps() {
 }
 
 #[test]
-fn a_replica_gets_each_change_in_its_iteration() {
+fn each_change_wakes_the_steps_if_a_replica_may_not_know_its_command() {
     let (mut rig, client) = rig();
     let replica = attach_replica(&mut rig, 7001);
 
@@ -92,6 +95,46 @@ fn a_replica_gets_each_change_in_its_iteration() {
     rig.millis += 5;
     assert!(!rig.skips_steps_for(client, "GET other"));
     assert!(rig.received(replica).ends_with("$3\r\nkey\r\n"));
+}
+
+#[test]
+fn a_replica_gets_each_change_in_its_iteration_while_the_steps_are_dormant() {
+    let (mut rig, client) = rig();
+    let replica = rig.connect();
+    let (id, offset) = stream_position(&rig);
+    rig.run(replica, &["REPLCONF capa psync2 capa element-deadlines"]);
+    rig.run(replica, &[&format!("PSYNC {id} {}", offset + 1)]);
+    let end = stream_position(&rig).1;
+    acknowledge(&mut rig, replica, end);
+
+    assert!(rig.skips_steps_for(client, "SET key value PX 3"));
+    assert!(rig.received(replica).contains("value"));
+
+    rig.millis += 5;
+    assert!(rig.skips_steps_for(client, "GET other"));
+    assert!(rig.received(replica).ends_with("$3\r\nkey\r\n"));
+}
+
+#[test]
+fn the_stream_of_the_primary_wakes_the_steps_only_to_be_acknowledged() {
+    let (mut rig, client) = rig();
+    let primary = follow_primary(&mut rig, client);
+    rig.send(primary, &wire(&[b"SET", b"key", b"first"]));
+    rig.end_iteration();
+    rig.advance_ms(1);
+    rig.received(primary);
+
+    rig.millis += 1;
+    rig.send(primary, &wire(&[b"SET", b"key", b"second"]));
+    rig.end_iteration();
+    assert!(rig.has_skipped_steps());
+    assert_eq!(rig.run_one_turn(client, &["GET key"]), "$6\r\nsecond\r\n");
+
+    rig.millis += 1;
+    rig.send(primary, &wire(&[b"REPLCONF", b"GETACK", b"*"]));
+    rig.end_iteration();
+    assert!(!rig.has_skipped_steps());
+    assert!(rig.received(primary).contains("ACK"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The hook of the cold store: starts its reads and writes, and logs its failures.
 
+use crate::before_sleep::{Due, Trigger};
 use crate::ctx::ServerCtx;
 use crate::persistence::{erase_slice, write_back_slice};
 use crate::server_state::ServerState;
@@ -107,13 +108,15 @@ impl StoreDriver {
 
     /// When the store or the clients that wait for it need the next iteration.
     #[inline]
-    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+    pub(crate) fn due(&self, server: &ServerState) -> Due {
         let tier = server.keyspace.tier();
-        if server.fetching.can_resume_writers(tier) {
+        let deadline = if server.fetching.can_resume_writers(tier) {
             AT_ONCE
         } else {
             self.due.unwrap_or(NEVER)
-        }
+        };
+        // Reads give the store work too.
+        Due::only_at(deadline).and_after(Trigger::Request, tier.is_some())
     }
 
     /// Spills the next hot values of all databases, unless requests still wait for some of their values.

@@ -20,6 +20,7 @@ use super::bgsave::save_context;
 use super::seed::ReceivedSeed;
 use super::state::{LoadProgress, PersistenceState, snapshot_file};
 use crate::admin::InfoFields;
+use crate::before_sleep::{Due, Trigger};
 use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::memory::{free_all_now, has_memory_to_free, is_worth_waiting_for};
@@ -439,18 +440,20 @@ impl Loader {
 
     /// When [`Self::tick`] must run next. Not while loading waits for bytes from the primary, for the cold store, or for
     /// the lazyfree thread.
-    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+    pub(crate) fn due(&self, server: &ServerState) -> Due {
         let can_go_on = self.loading.as_ref().is_some_and(|loading| {
             let lacks_room = loading.needs_room && is_store_refusing(&server.keyspace);
             let awaits_thread = loading.awaits_lazy_free && server.host.lazy_free_pending() > 0;
             let awaits_values = loading.ahead.is_waiting(&server.keyspace);
             !(loading.needs_input || lacks_room || awaits_thread || awaits_values)
         });
-        if can_go_on || may_reload(&server.persistence, &server.clients) {
+        let deadline = if can_go_on || may_reload(&server.persistence, &server.clients) {
             AT_ONCE
         } else {
             NEVER
-        }
+        };
+        // The lazyfree thread can finish at any time.
+        Due::only_at(deadline).and_after(Trigger::Request, server.is_loading())
     }
 
     /// Whether bytes of the primary's snapshot have arrived that are not loaded yet.

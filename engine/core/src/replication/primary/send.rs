@@ -30,6 +30,8 @@ pub(in crate::replication) struct Sender {
     acks_requested_up_to: u64,
     /// The end of the stream after the last iteration.
     last_end: u64,
+    /// The replicas that lack changes, each with the offset that it was sent. A field only so that its memory is reused.
+    lacking: Vec<(ConnId, u64)>,
     /// Some replica has got the maximum bytes of changes for one iteration, and more are ready.
     pub(in crate::replication) has_more_to_send: bool,
 }
@@ -87,14 +89,13 @@ impl Sender {
         // A replica gets more than the stream has grown, or it could never catch up.
         let growth = usize::try_from(end.saturating_sub(last_end)).unwrap_or(usize::MAX);
         let window = growth.saturating_add(CATCH_UP_BYTES);
-        let lacking: Vec<_> = server
-            .replication
-            .replicas
-            .iter()
-            .filter(|row| row.is_follower() && row.sent_offset < end)
-            .map(|row| (row.conn, row.sent_offset))
-            .collect();
-        for (id, sent_offset) in lacking {
+        let mut lacking = std::mem::take(&mut self.lacking);
+        let rows = server.replication.replicas.iter();
+        lacking.extend(
+            rows.filter(|row| row.is_follower() && row.sent_offset < end)
+                .map(|row| (row.conn, row.sent_offset)),
+        );
+        for (id, sent_offset) in lacking.drain(..) {
             let end = if id.is_link() {
                 let released = server.replication.released_to_links();
                 let released = released.filter(|_| aof_has_id(server));
@@ -106,6 +107,7 @@ impl Sender {
                 self.send_to_replica(server, id, sent_offset, end, window);
             }
         }
+        self.lacking = lacking;
 
         update_unsent_bytes(&mut server.replication, &mut server.clients);
     }

@@ -125,6 +125,18 @@ impl Follower {
         }
     }
 
+    /// Whether [`Self::continue_following`] has only its periodic work. That also holds on a primary.
+    #[inline]
+    pub(in crate::replication) fn only_streams(&self, replication: &Replication) -> bool {
+        match replication.primary_conn() {
+            None => true,
+            Some(PrimaryConn::Online(_, stream)) => {
+                stream.ack_requested_at.is_none() && self.logged.awaited.is_none()
+            }
+            Some(_) => false,
+        }
+    }
+
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
     /// too long, or has moved.
     fn keep_connection_alive(&mut self, server: &mut ServerState) {

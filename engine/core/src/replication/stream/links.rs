@@ -5,11 +5,12 @@
 //! link.
 //! Invariant: every connection ends with exactly one `Closed` event.
 
+use crate::before_sleep::{Due, Trigger};
 use crate::client::{Conn, no_socket, send_all_replies};
 use crate::outbound::Purpose;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::{Action, ConnectTicket};
@@ -200,12 +201,14 @@ impl Links {
     }
 
     /// When links must be served next: at once if events or actions are left over from this iteration, otherwise never.
-    pub(crate) fn due(&self) -> Micros {
-        if self.handled == EVENTS_PER_ITERATION || !self.actions.is_empty() {
+    pub(crate) fn due(&self, server: &ServerState) -> Due {
+        let deadline = if self.handled == EVENTS_PER_ITERATION || !self.actions.is_empty() {
             AT_ONCE
         } else {
             NEVER
-        }
+        };
+        // A link is polled.
+        Due::only_at(deadline).and_after(Trigger::Request, server.replication.has_link())
     }
 
     /// Tells the link this server's role. A replica also closes its connections, so that it does not send changes

@@ -88,10 +88,16 @@ pub(in crate::replication) struct SkippedWrites {
 }
 
 impl SkippedWrites {
+    /// Whether the stream is scanned for some replica.
+    #[inline]
+    pub(in crate::replication) fn has_peers(&self) -> bool {
+        !self.peers.is_empty()
+    }
+
     /// Takes the next bytes of the stream.
     #[inline]
     pub(in crate::replication) fn scan(&mut self, bytes: &[u8], replicas: &mut Replicas) {
-        if !self.peers.is_empty() {
+        if self.has_peers() {
             self.scan_for_peers(bytes, replicas);
         }
     }
