@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-PAGES_WITH_A_FAILING_TEST = ["docs/testing/README.md", "docs/testing/simulator.md"]
+PAGES_WITH_A_FAILING_TEST = ["docs/testing/simulator.md", "docs/reference/simulator.md"]
+OTHER_PAGES = ["docs/testing/README.md", "docs/reference/python-package.md", "server/python/README.md"]
 
 REPORT = re.compile(r"the simulation with seed \d+ has failed\n.*?Repeat it with: (.*?)\n", re.DOTALL)
 
@@ -23,7 +24,7 @@ def events(report):
 
 
 def test_the_examples_pass_if_simulations_use_quorum(run_pytest, tmp_path):
-    pages = [*PAGES_WITH_A_FAILING_TEST, "server/python/README.md"]
+    pages = [*PAGES_WITH_A_FAILING_TEST, *OTHER_PAGES]
     for number, example in enumerate(example for page in pages for example in examples(page)):
         with_quorum = example.replace('add_group("async", sentinels=3)', 'add_group("quorum")')
         (tmp_path / f"test_example_{number}.py").write_text(with_quorum)

@@ -21,4 +21,4 @@ def test_the_example_passes(name):
 @pytest.mark.parametrize("name", ["session.test.js", "test-server.js"])
 def test_the_guide_shows_the_example(name):
     _header, code = (EXAMPLES / name).read_text().split("\n", 1)
-    assert code in (ROOT / "docs/testing/README.md").read_text()
+    assert code in (ROOT / "docs/testing/other-languages.md").read_text()
