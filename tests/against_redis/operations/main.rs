@@ -4,8 +4,9 @@
 //! Redis does, and moves or deletes no data on a guess.
 //!
 //! Shape: a seed gives a `script` for two or three servers. It runs on three `group`s at once: one of Redis, one of
-//! Dovetail, and a mix of both. After each step, the `comparison` waits until all is quiet. Then each server must have
-//! the role that the `layout` gives it, and the same data as on Redis.
+//! Dovetail, and a mix of both. After each step, the `comparison` waits until the replicas have caught up and all files
+//! are written. Then each server must have the role that the `layout` gives it, and the same data as on Redis. It must also
+//! report its role while it loads. At the end, all servers crash, and each one starts alone to show what is on its disk.
 //!
 //! The scripts avoid the cases in which Dovetail differs on purpose, so the data must be equal:
 //! - Dovetail does not ignore the newer of a snapshot and an AOF. So `CONFIG SET appendonly yes` is saved with
@@ -17,7 +18,9 @@
 //!
 //! The scripts also avoid a circle of three replicas. Data can flow in it until its last link is down, which is a race on Redis too.
 //!
-//! In these scripts, an operator changes the roles. In those of `outages`, Sentinel or a cluster does.
+//! In these scripts, an operator changes the roles. In those of `outages`, Sentinel or a cluster does, after one or two
+//! servers have crashed. Earlier, a replica may have been removed or have got a new address. A replica must be promoted if one
+//! qualifies, and only then. At the end, all servers must agree, and have at least the keys that Redis has.
 //!
 //! `DOVETAIL_SEED` repeats one script, and `DOVETAIL_SCRIPTS` sets the number of scripts.
 

@@ -3,7 +3,28 @@
 //! The servers run on a [`machine`] with a real file system, whose device this program serves through [`fuse`]. In a round, one
 //! of the [`scenarios`] appends to [`lists`] and notes the servers' [`promises`]. From the [`recording`] of the device's writes
 //! and flushes, a [`trial`] then builds the [`image`] that a cut at some moment could have left, and starts the servers on it.
-//! The [`plan`] says how often. The device keeps the promise of a flush, and never tears a sector.
+//! The [`plan`] says how often.
+//!
+//! The file system is on a loop device, and the suite records each write and each flush of that device while three clients
+//! append to lists. It then rebuilds the device as it could have been at some moment: with all that was flushed, and a random
+//! choice of the later sectors. On that device, the server must start by itself, with no wrong value and with all that it had
+//! promised until that moment. Later rounds begin on such a device.
+//!
+//! | Scenario | Before the cut | After it |
+//! | --- | --- | --- |
+//! | `single` | AOF rewrites, a `kill -9` and a clean stop | The server has each write that got its reply. |
+//! | `failed-write` | One write of the device fails. The server is killed, restarts, and takes more writes. | The same |
+//! | `shard` | Three members found a shard, rewrite their AOFs, and replace a killed primary. All lose power at the same moment. | They elect a primary, which takes writes and has each write that got its reply. |
+//! | `replica` | Full resyncs, with and without earlier data. The primary keeps its power. | The replica has what `WAITAOF` had confirmed, and then catches up. |
+//! | `backup` | Hot backups between writes and rewrites | A server starts from each backup that was reported complete, with the writes before it. |
+//! | `control` | Like `single`, but with `appendfsync no` | Writes must be lost, or the suite fails. |
+//!
+//! All but the control run under `appendfsync always`, with both disks, on ext4 and XFS, and with sectors of 512 and 4,096
+//! bytes. `single` also runs on Btrfs, with the default disk. A row ends at its first failure. No seed can repeat the timing,
+//! so the suite saves the devices of that cut, and says how to mount them.
+//!
+//! The device keeps the promise of a flush, has no FUA, and tears neither a sector nor a superblock. The mounts are in
+//! namespaces, so a killed run leaves none behind.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "a tool prints for its user")]
