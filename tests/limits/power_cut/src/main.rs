@@ -5,10 +5,9 @@
 //! and flushes, a [`trial`] then builds the [`image`] that a cut at some moment could have left, and starts the servers on it.
 //! The [`plan`] says how often.
 //!
-//! The file system is on a loop device, and the suite records each write and each flush of that device while three clients
-//! append to lists. It then rebuilds the device as it could have been at some moment: with all that was flushed, and a random
-//! choice of the later sectors. On that device, the server must start by itself, with no wrong value and with all that it had
-//! promised until that moment. Later rounds begin on such a device.
+//! The device is a loop device, and three clients append. An image has all that was flushed, and a random choice of the later
+//! sectors. On it, the server must start by itself, with no wrong value and with all that it had promised until that moment.
+//! Later rounds begin on such an image.
 //!
 //! | Scenario | Before the cut | After it |
 //! | --- | --- | --- |
