@@ -194,7 +194,7 @@ fn plugin_index_is_drawn_beside_the_graph() {
 
 /// The line of the lab's guide for reads and writes against the offered load, with smaller values.
 fn latency_of_modes() -> String {
-    let guide = include_str!("../../../docs/lab.md");
+    let guide = include_str!("../../../docs/benchmarks/experiments.md");
     let is_it = |line: &&str| line.contains(" latency ") && line.contains("to-file+link");
     let line = guide.lines().find(is_it).expect("the guide has the line");
 

@@ -30,9 +30,9 @@ const DOCUMENTS: [&str; 6] = [
     "docs/notes.md",
     "docs/results.md",
     "docs/reference/measurements/tables.md",
-    "docs/benchmarks/replication.md",
-    "docs/reference/benchmarks/tiering.md",
-    "docs/reference/benchmarks/vectors.md",
+    "docs/reference/measurements/linearizability.md",
+    "docs/reference/measurements/tiering-and-kvrocks.md",
+    "docs/reference/measurements/vector-search.md",
 ];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";

@@ -43,7 +43,7 @@ pub(super) fn table(section: &Section) -> Table {
 }
 
 /// Draws the metrics that several systems have as bars, and the curves as lines. Returns the HTML that shows them in
-/// a document in `docs/benchmarks`, and adds their paths and texts to `files`. The names of the files begin with `name`.
+/// a document in `docs/reference/measurements`, and adds their paths and texts to `files`. The names of the files begin with `name`.
 pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, String)>) -> String {
     let rows = shortened(section).0;
     let mut html = String::new();
@@ -64,8 +64,8 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     if !groups.is_empty() {
         files.extend(bars::files(name, &section.title, "", &groups));
         html += &format!(
-            "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"../figures/{name}-dark.svg\"><img\n  \
-             src=\"../figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
+            "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"../../figures/{name}-dark.svg\"><img\n  \
+             src=\"../../figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
         );
     }
 
@@ -73,7 +73,8 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
         for mut chart in charts {
             let file = file_name(&format!("{name} {title} {}", chart.name));
             let text = capital(&title);
-            html += &format!("<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
+            html +=
+                &format!("<img src=\"../../figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
             chart.title = text;
             files.push((format!("docs/figures/{file}.svg"), chart.file()));
         }
@@ -86,7 +87,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     for (title, timeline) in timelines {
         let file = file_name(&format!("{name} {}", timeline.title));
         html += &format!(
-            "\n{title}:\n\n<img src=\"../figures/{file}.svg\" width=\"800\" alt=\"{title}\">\n"
+            "\n{title}:\n\n<img src=\"../../figures/{file}.svg\" width=\"800\" alt=\"{title}\">\n"
         );
         files.push((
             format!("docs/figures/{file}.svg"),

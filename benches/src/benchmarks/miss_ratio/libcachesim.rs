@@ -1,6 +1,6 @@
 //! Compares the hits of the policies with those of libCacheSim 0.3.5, for every policy that both have.
 //!
-//! `benches/traces/record_counts.py` has recorded its counts. `docs/eviction-policies.md` explains the differences.
+//! `benches/traces/record_counts.py` has recorded its counts. `docs/reference/measurements/miss-ratios.md` explains the differences.
 
 use anyhow::{Context as _, Result};
 use dovetail_backends::eviction::POLICIES;
