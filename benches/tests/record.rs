@@ -111,7 +111,7 @@ fn self_signed_certificate_is_trusted_for_its_host_name() {
 
 #[test]
 fn user_of_the_guide_can_record_and_a_missing_right_is_named() {
-    let mut guide = include_str!("../../docs/operations/advice.md").lines();
+    let mut guide = include_str!("../../docs/benchmarks/recording.md").lines();
     let user = guide.find(|line| line.starts_with("ACL SETUSER")).unwrap();
     let (_, rights) = user.split_once(">secret ").unwrap();
     let server = start(&[]);

@@ -31,7 +31,7 @@ use crate::report::{advice, print_text, write_text};
 use crate::server::{Remote, TlsFiles};
 
 const DEFAULT_MINUTES: f64 = 2.0;
-/// What `advise` and `record` need. `docs/operations/advice.md` has the same list.
+/// What `advise` and `record` need. `docs/benchmarks/recording.md` has the same list.
 const ACL_RIGHTS: &str = "%R~* +info +config|get +select +randomkey +scan +dump +memory +pttl +object|idletime \
     +client|id +client|list +echo +monitor";
 
