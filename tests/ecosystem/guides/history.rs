@@ -1,4 +1,4 @@
-//! Follows `history.md` for one server and for a shard of three. The scenario for a cluster is in `cluster`.
+//! Follows `history.md` and `history-off-site.md` for one server and for a shard of three. The scenario for a cluster is in `cluster`.
 
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ use crate::page::{blocks, quoted};
 use crate::site::{Site, await_link};
 
 const UNDO: &str = "history.md#undo-an-accident";
-const UPLOAD: &str = "history.md#copy-the-history-off-the-machine";
-const DOWNLOAD: &str = "history.md#restore-on-a-new-machine";
+const UPLOAD: &str = "history-off-site.md#copy-the-history-off-the-machine";
+const DOWNLOAD: &str = "history-off-site.md#restore-on-a-new-machine";
 /// The time that the guide restores.
 pub(crate) const EXAMPLE_TIME: &str = "2027-01-01 14:03:06";
 

@@ -29,6 +29,7 @@ use page::{Block, all_blocks};
 /// The pages, or single sections, in which every shell block must be run or exempt.
 const PAGES: &[&str] = &[
     "backup.md",
+    "history-off-site.md",
     "history.md",
     "members.md",
     "moving.md",
@@ -88,7 +89,7 @@ scenarios! {
     history_has_some_keys: history::some_keys,
         ["history.md#bring-back-some-keys", "history.md#keys-that-have-expired-since"];
     history_outlives_its_machine: history::lost_machine,
-        ["history.md#copy-the-history-off-the-machine", "history.md#restore-on-a-new-machine"];
+        ["history-off-site.md#copy-the-history-off-the-machine", "history-off-site.md#restore-on-a-new-machine"];
     history_of_a_shard: history::shard_of_three, ["backup.md#restore-a-linearizable-shard"];
     history_of_a_cluster: cluster::restore, ["history.md#a-cluster"];
 

@@ -367,7 +367,7 @@ impl<'k, 't> Dataset<'k, 't> {
 pub(super) fn unreadable_value(error: ColdError) -> SeamError {
     let message = format!(
         "a cold value cannot be read: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies \
-         IOERR; docs/operations/tiering.md has a command that lists them"
+         IOERR; docs/operations/tiering-operation.md has a command that lists them"
     );
     SeamError::new(ErrorKind::UnreadableValue, message).with_source(error)
 }
