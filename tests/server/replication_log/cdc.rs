@@ -1,4 +1,4 @@
-//! Change data capture with real brokers: the consumer from the guide keeps SQLite equal to the dataset.
+//! Change data capture with real brokers: the example of a consumer keeps SQLite equal to the dataset.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -34,6 +34,10 @@ each_log! {
         sqlite_catches_up_after_an_outage_of_the_broker;
 }
 
+const EXAMPLE: &str = include_str!("../../../server/examples/cdc_to_sqlite.py");
+/// The end of the example. Tests put their own code before it, or in its place.
+const EXAMPLE_MAIN: &str = "if __name__ == \"__main__\":\n    main()\n";
+
 /// Prints the tables of the consumer, with bytes in hex.
 const PRINT_TABLES: &str = "
 import ast, sqlite3
@@ -64,7 +68,7 @@ pub(crate) fn code_blocks(page: &str, language: &str) -> Result<Vec<String>> {
     Ok(blocks.map(str::to_owned).collect())
 }
 
-/// The consumer from the guide, in its own folder.
+/// The example of a consumer, in its own folder.
 pub(crate) struct Consumer {
     process: Background,
     dir: TempDir,
@@ -73,29 +77,26 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Starts it. The topic must exist. `extra` is more Python, which runs before the loop.
     fn start(log: &Log, extra: &str) -> Result<Self> {
-        let [_, kafka, nats] = &code_blocks("cdc.md", "python")?[..] else {
-            bail!("the guide must have three blocks of Python");
-        };
-
-        let (package, main) = match log {
-            Log::Kafka(_) => ("confluent_kafka", kafka),
-            Log::JetStream(_) => ("nats", nats),
+        let package = match log {
+            Log::Kafka(_) => "confluent_kafka",
+            Log::JetStream(_) => "nats",
         };
         Self::start_with(
             log,
             python_program(package, &[])?,
-            &format!("{extra}{main}"),
+            &format!("{extra}{EXAMPLE_MAIN}"),
         )
     }
 
-    /// Starts `python` with the tables and the function `apply` of the guide, followed by `main`.
+    /// Starts `python` with the tables and the function `apply` of the example, followed by `main`.
     pub(crate) fn start_with(log: &Log, mut python: Command, main: &str) -> Result<Self> {
-        let blocks = code_blocks("cdc.md", "python")?;
-        let tables = blocks.first().context("the guide has no Python")?;
+        let definitions = EXAMPLE
+            .strip_suffix(EXAMPLE_MAIN)
+            .context("the example must end with its call of `main`")?;
         let dir = TempDir::new()?;
         fs::write(
             dir.path().join("consumer.py"),
-            [tables.as_str(), PRINT_COMMITS, main].concat(),
+            [definitions, PRINT_COMMITS, main].concat(),
         )?;
         let addresses = log.addresses();
         let address = addresses

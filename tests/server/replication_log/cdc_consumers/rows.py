@@ -1,4 +1,4 @@
-"""Puts the table of a stream processor into SQLite, with the `apply` of the guide, which precedes this code."""
+"""Puts the table of a stream processor into SQLite, with the `apply` of the example, which precedes this code."""
 
 import collections
 

@@ -5,6 +5,7 @@ The package of Flink has no connector for Kafka. So each record becomes a line o
 
 import os
 import re
+import sys
 
 from confluent_kafka import Consumer
 from pyflink.common import RowKind
