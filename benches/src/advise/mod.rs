@@ -2,6 +2,11 @@
 //!
 //! It observes all uses of a sample of the keys, and replays them through caches that are smaller by the same factor. These
 //! are the miniature simulations of Waldspurger et al. (USENIX ATC 2017). See `docs/internals/decisions/0067-advice.md`.
+//!
+//! The sample is the keys whose hash falls into a certain range, so that 8,000 to 16,000 of them are in the cache. The
+//! simulations use the policy code of the server, and the real sizes and TTLs. For Dovetail, each policy pays for the memory
+//! of its own queues. For the sizes that the first half of the observation has not filled, the figures come from the idle
+//! times of 16,000 random keys, which are read before and after it (`idle`).
 
 mod cache;
 pub(crate) mod forecast;
