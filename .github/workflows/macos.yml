@@ -1,4 +1,4 @@
-# This has never run: see "macOS" in docs/install.md. It is no part of CI, which a release for Linux requires.
+# This has never run: see "macOS" in docs/reference/platforms.md. It is no part of CI, which a release for Linux requires.
 name: macOS
 
 on:

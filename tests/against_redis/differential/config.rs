@@ -42,7 +42,7 @@ const UNSAFE: &[&str] = &[
     "tls-port",
 ];
 
-/// Directives that accept other values on purpose. `docs/redis-and-valkey.md` gives the reasons.
+/// Directives that accept other values on purpose. `docs/reference/compatibility.md` gives the reasons.
 const DIFFERENT: &[&str] = &[
     // Dovetail accepts more.
     "array-sparse-kmax",

@@ -1,4 +1,4 @@
-//! Follows `backup.md` as root, on machines with the Debian package.
+//! Follows `backup.md`, `restore.md` and `repair.md` as root, on machines with the Debian package.
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{await_no_child, contents};
@@ -9,10 +9,10 @@ use crate::machine::Machine;
 use crate::page::{blocks, quoted};
 use crate::site::{Site, await_link};
 
-pub(crate) const RESTORE: &str = "backup.md#restore-everything";
-pub(crate) const RESTORE_SNAPSHOT: &str = "backup.md#restore-a-snapshot";
-pub(crate) const RESTORE_SHARD: &str = "backup.md#restore-a-linearizable-shard";
-const RESTORE_HOT: &str = "backup.md#restore-a-hot-backup";
+pub(crate) const RESTORE: &str = "restore.md#restore-everything";
+pub(crate) const RESTORE_SNAPSHOT: &str = "restore.md#restore-a-snapshot";
+pub(crate) const RESTORE_SHARD: &str = "restore.md#restore-a-linearizable-shard";
+const RESTORE_HOT: &str = "restore.md#restore-a-hot-backup";
 const S3: &str = "backup.md#back-up-to-s3-with-rclone";
 
 /// Deletes, changes and adds keys.
@@ -88,7 +88,7 @@ pub(crate) fn some_keys(site: &Site) -> Result<()> {
     let expected = contents(&mut client)?;
     client.expect("DEL user:7", ":1\r\n")?;
     client.expect("SET user:8 wrong", "+OK\r\n")?;
-    let [restore] = blocks("backup.md#restore-some-keys")?;
+    let [restore] = blocks("restore.md#restore-some-keys")?;
     db1.follow(&restore)?;
     ensure_data(&db1.address(6379), &expected)
 }
@@ -271,8 +271,8 @@ pub(crate) fn damaged_backup(site: &Site) -> Result<()> {
     let (report, is_accepted) = db1.attempt(&copy, "")?;
     ensure!(!is_accepted, "{report}");
 
-    let [remove_checksums] = blocks("backup.md#checksums")?;
-    let [repair] = blocks("backup.md#repair-a-truncated-aof")?;
+    let [remove_checksums] = blocks("repair.md#checksums")?;
+    let [repair] = blocks("repair.md#repair-a-truncated-aof")?;
     db1.follow(&remove_checksums)?;
     db1.follow_answering(&repair, "y\n")?;
     db1.append("/etc/dovetail/dovetail.conf", "aof-load-truncated no")?;
@@ -284,7 +284,7 @@ pub(crate) fn damaged_backup(site: &Site) -> Result<()> {
 pub(crate) fn changed_aof(site: &Site) -> Result<()> {
     const EXAMPLE: &str = "appendonlydir/appendonly.aof.1.incr.aof";
 
-    let no_checkpoints = quoted("backup.md#point-in-time-recovery", "auto-aof-rewrite")?;
+    let no_checkpoints = quoted("restore.md#point-in-time-recovery", "auto-aof-rewrite")?;
     let db1 = site.start(1, &no_checkpoints.text)?;
     let expected = populate(db1)?;
     site.features.await_effect(db1)?;
@@ -302,10 +302,10 @@ pub(crate) fn changed_aof(site: &Site) -> Result<()> {
         db1.run("systemctl start dovetail-server").map(drop)
     };
 
-    change_and_follow("backup.md#repair-a-damaged-aof")?;
+    change_and_follow("repair.md#repair-a-damaged-aof")?;
     ensure_data(&db1.address(6379), &expected)?;
 
-    change_and_follow("backup.md#edit-the-aof-by-hand")?;
+    change_and_follow("repair.md#edit-the-aof-by-hand")?;
     db1.client()?.expect("GET note", "$11\r\nfinal-draft\r\n")
 }
 
@@ -324,7 +324,7 @@ pub(crate) fn damaged_value(site: &Site) -> Result<()> {
          while IFS=: read -r file at _; do printf x | dd of=$file bs=1 seek=$at conv=notrunc; done <places
          redis-cli -e HOTBACKUP monday",
     )?;
-    let [check] = blocks("backup.md#if-a-value-is-damaged")?;
+    let [check] = blocks("repair.md#if-a-value-is-damaged")?;
     let (report, is_accepted) = db1.attempt(&check, "")?;
     ensure!(!is_accepted, "{report}");
 
@@ -342,7 +342,7 @@ pub(crate) fn damaged_value(site: &Site) -> Result<()> {
 }
 
 pub(crate) fn point_in_time(site: &Site) -> Result<()> {
-    let no_checkpoints = quoted("backup.md#point-in-time-recovery", "auto-aof-rewrite")?;
+    let no_checkpoints = quoted("restore.md#point-in-time-recovery", "auto-aof-rewrite")?;
     let db1 = site.start(1, &no_checkpoints.text)?;
     let db2 = site.start(2, "replicaof db1 6379")?;
     let expected = populate(db1)?;
@@ -356,7 +356,7 @@ pub(crate) fn point_in_time(site: &Site) -> Result<()> {
     write_documents(&mut db1.client()?, 0..10, "wrong")?;
 
     let [detach, _, _, attach] = blocks(RESTORE)?;
-    let [stop, truncate] = blocks("backup.md#point-in-time-recovery")?;
+    let [stop, truncate] = blocks("restore.md#point-in-time-recovery")?;
     db1.follow(&detach)?;
     db1.follow(&stop)?;
     db1.follow_answering(&truncate.with("10:14:59", &before)?, "y\n")?;

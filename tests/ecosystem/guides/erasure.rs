@@ -33,7 +33,7 @@ pub(crate) fn erase(site: &Site) -> Result<()> {
         Ok((db2.client()?.say("DBSIZE")? == size).then_some(()))
     })?;
 
-    let steps = all_blocks("backup.md#erase-deleted-values-from-disk")?;
+    let steps = all_blocks("erase.md")?;
     for machine in [db1, db2] {
         fs::write(machine.path("/run/secrets"), secrets.join("\n"))?;
         ensure!(!files_with_secrets(machine)?.is_empty());

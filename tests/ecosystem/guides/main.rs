@@ -29,10 +29,14 @@ use page::{Block, all_blocks};
 /// The pages, or single sections, in which every shell block must be run or exempt.
 const PAGES: &[&str] = &[
     "backup.md",
+    "erase.md",
     "history-off-site.md",
     "history.md",
     "members.md",
     "moving.md",
+    "moving-live.md",
+    "repair.md",
+    "restore.md",
     "upgrade.md",
 ];
 
@@ -72,28 +76,28 @@ macro_rules! scenarios {
 
 scenarios! {
     restore_a_nightly_snapshot: backup::nightly_snapshot,
-        ["backup.md#schedule-nightly-backups", "backup.md#restore-everything", "backup.md#restore-a-snapshot"];
-    restore_some_keys: backup::some_keys, ["backup.md#make-a-backup", "backup.md#restore-some-keys"];
-    restore_a_hot_backup: backup::hot_backup, ["backup.md#make-a-hot-backup", "backup.md#restore-a-hot-backup/2"];
+        ["backup.md#schedule-nightly-backups", "restore.md#restore-everything", "restore.md#restore-a-snapshot"];
+    restore_some_keys: backup::some_keys, ["backup.md#make-a-backup", "restore.md#restore-some-keys"];
+    restore_a_hot_backup: backup::hot_backup, ["backup.md#make-a-hot-backup", "restore.md#restore-a-hot-backup/2"];
     restore_from_s3: backup::through_s3,
-        ["backup.md#back-up-to-s3-with-rclone", "backup.md#restore-a-hot-backup/1"];
+        ["backup.md#back-up-to-s3-with-rclone", "restore.md#restore-a-hot-backup/1"];
     restore_a_store_on_its_own_disk: backup::store_on_its_own_disk,
-        ["tiering.md#set-it-up", "backup.md#restore-a-hot-backup/3"] if tiered;
-    restore_a_point_in_time: backup::point_in_time, ["backup.md#point-in-time-recovery"];
-    repair_a_backup: backup::damaged_backup, ["backup.md#checksums", "backup.md#repair-a-truncated-aof"];
-    repair_an_aof: backup::changed_aof, ["backup.md#repair-a-damaged-aof", "backup.md#edit-the-aof-by-hand"];
+        ["tiering.md#set-it-up", "restore.md#restore-a-hot-backup/3"] if tiered;
+    restore_a_point_in_time: backup::point_in_time, ["restore.md#point-in-time-recovery"];
+    repair_a_backup: backup::damaged_backup, ["repair.md#checksums", "repair.md#repair-a-truncated-aof"];
+    repair_an_aof: backup::changed_aof, ["repair.md#repair-a-damaged-aof", "repair.md#edit-the-aof-by-hand"];
     repair_a_value: backup::damaged_value,
-        ["backup.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
+        ["repair.md#if-a-value-is-damaged", "tiering.md#check-and-repair-a-checkpoint"] if tiered;
 
     history_undoes_a_flush: history::undo_a_flush, ["history.md#undo-an-accident"];
     history_has_some_keys: history::some_keys,
         ["history.md#bring-back-some-keys", "history.md#keys-that-have-expired-since"];
     history_outlives_its_machine: history::lost_machine,
         ["history-off-site.md#copy-the-history-off-the-machine", "history-off-site.md#restore-on-a-new-machine"];
-    history_of_a_shard: history::shard_of_three, ["backup.md#restore-a-linearizable-shard"];
+    history_of_a_shard: history::shard_of_three, ["restore.md#restore-a-linearizable-shard"];
     history_of_a_cluster: cluster::restore, ["history.md#a-cluster"];
 
-    erase_deleted_values: erasure::erase, ["backup.md#erase-deleted-values-from-disk"];
+    erase_deleted_values: erasure::erase, ["erase.md"];
 
     upgrade_a_single_server: upgrade::single_server,
         ["upgrade.md#install-the-new-version", "upgrade.md#a-single-server"];
@@ -104,7 +108,7 @@ scenarios! {
     start_and_replace_members: members::start_and_replace,
         ["failover.md#start-three-members", "failover.md#change-the-members"];
     convert_to_members: members::convert, ["members.md#convert-a-primary-and-its-replicas"];
-    restore_members: members::restore, ["backup.md#restore-a-linearizable-shard"];
+    restore_members: members::restore, ["restore.md#restore-a-linearizable-shard"];
     upgrade_members: members::upgrade, ["upgrade.md#a-shard-that-elects-its-primary"];
 
     restart_from_redis7: |site| moving::restart(site, Redis7, "no"), ["moving.md#check-first", "moving.md#restart"];
@@ -112,11 +116,11 @@ scenarios! {
         ["moving.md#after-tiering-or-compression"] if tiered;
     restart_from_valkey8: |site| moving::restart(site, Valkey8, "yes"), ["moving.md#restart"];
     swap_ports_with_redis7: |site| moving::without_downtime(site, Redis7),
-        ["moving.md#without-downtime", "moving.md#clients-of-a-unix-socket"];
-    swap_ports_with_redis8: |site| moving::without_downtime(site, Redis8), ["moving.md#without-downtime"];
-    swap_ports_with_valkey9: |site| moving::without_downtime(site, Valkey9), ["moving.md#without-downtime"];
-    fail_over_from_redis7: |site| moving::with_sentinel(site, Redis7), ["moving.md#with-sentinel"];
-    fail_over_from_valkey8: |site| moving::with_sentinel(site, Valkey8), ["moving.md#with-sentinel"];
+        ["moving-live.md#without-downtime", "moving-live.md#clients-of-a-unix-socket"];
+    swap_ports_with_redis8: |site| moving::without_downtime(site, Redis8), ["moving-live.md#without-downtime"];
+    swap_ports_with_valkey9: |site| moving::without_downtime(site, Valkey9), ["moving-live.md#without-downtime"];
+    fail_over_from_redis7: |site| moving::with_sentinel(site, Redis7), ["moving-live.md#with-sentinel"];
+    fail_over_from_valkey8: |site| moving::with_sentinel(site, Valkey8), ["moving-live.md#with-sentinel"];
     migrate_a_cluster: cluster::migrate, ["cluster.md#migrate-from-redis-or-valkey"];
     convert_files: moving::convert, ["moving.md#files-for-another-server"];
 }

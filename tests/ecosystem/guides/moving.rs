@@ -1,4 +1,6 @@
-//! Follows `moving.md` from Redis or Valkey to Dovetail and back, while clients write. The servers have a password and a Unix socket.
+//! Follows `moving.md` and `moving-live.md` from Redis or Valkey to Dovetail and back, while clients write.
+//!
+//! The servers have a password and a Unix socket.
 
 use anyhow::{Result, ensure};
 
@@ -9,7 +11,7 @@ use crate::site::{Features, REACHABLE, Site, await_link, primary, start_sentinel
 
 const CHECK: &str = "moving.md#check-first";
 const RESTART: &str = "moving.md#restart";
-const SWAP: &str = "moving.md#without-downtime";
+const SWAP: &str = "moving-live.md#without-downtime";
 
 /// The server that Dovetail replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +142,7 @@ pub(crate) fn without_downtime(site: &Site, peer: Peer) -> Result<()> {
     let local = Writer::start_on_socket(db1, &peer.socket())?;
 
     let [configure, replicate, switch, save, roll_back] = peer.blocks(SWAP)?;
-    let [link_socket, restore_socket] = peer.blocks("moving.md#clients-of-a-unix-socket")?;
+    let [link_socket, restore_socket] = peer.blocks("moving-live.md#clients-of-a-unix-socket")?;
     db1.follow(&configure)?;
     db1.append(
         "/etc/dovetail/dovetail.conf",
@@ -186,7 +188,8 @@ pub(crate) fn with_sentinel(site: &Site, peer: Peer) -> Result<()> {
     start_sentinels(&machines, peer.name())?;
     let writer = Writer::start(&machines)?;
 
-    let [replace_sentinel, fail_over, restore_sentinel] = peer.blocks("moving.md#with-sentinel")?;
+    let [replace_sentinel, fail_over, restore_sentinel] =
+        peer.blocks("moving-live.md#with-sentinel")?;
     let replace_servers = |replace: &dyn Fn(&Machine) -> Result<()>| -> Result<()> {
         let old_primary = primary(&machines)?;
         for replica in machines

@@ -1,7 +1,7 @@
 //! Finds the code in a guide.
 //!
-//! A place is a page in `docs/operations`, a link to a section such as `backup.md#checksums`, or the second block of a
-//! section: `backup.md#checksums/2`.
+//! A place is a page in `docs/operations`, a link to a section such as `repair.md#checksums`, or the second block of a
+//! section: `repair.md#checksums/2`.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The list of all intended differences between the oracle, Redis 8.8.0, and Dovetail.
 //!
 //! Each row says which reply is correct too, and why. Every other difference is a bug of the subject. Those that
-//! users can notice are also in `docs/redis-and-valkey.md`.
+//! users can notice are also in `docs/reference/compatibility.md`.
 
 use std::sync::OnceLock;
 

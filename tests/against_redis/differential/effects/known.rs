@@ -1,4 +1,4 @@
-//! The intended differences in the effects of requests. `docs/redis-and-valkey.md` has a row for each.
+//! The intended differences in the effects of requests. `docs/reference/compatibility.md` has a row for each.
 
 use super::{Aspect, Outcome};
 
