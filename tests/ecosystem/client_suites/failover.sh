@@ -1,4 +1,4 @@
-# Runs the programs in docs/operations/failover-clients.md against a shard whose primary keeps failing, and counts what
+# Runs the programs of docs/operations/failover-clients.md against a shard whose primary keeps failing, and counts what
 # the libraries in docs/retries.md apply.
 
 . "$(dirname "$0")/lib.sh"

@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 import compilers
-from guide import sections
+from guide import PROGRAMS
 from shard import LOGS, PORTS, Shard, ask, wait_for
 
 SOURCES = Path(__file__).with_name("counts")
@@ -67,8 +67,7 @@ def start_clients():
         sources = [SOURCES / "Requests.java", SOURCES / f"{main_class}.java", *more_sources]
         return compilers.java(library, sources, main_class, folder(library))
 
-    spring_settings = folder("guide") / "RedisSettings.java"
-    spring_settings.write_text(dict(sections())["spring-boot"][spring_settings.name])
+    spring_settings = PROGRAMS / "spring-boot/RedisSettings.java"
 
     go = compilers.go(SOURCES / "counts.go", folder("go"))
     needs_settings = {

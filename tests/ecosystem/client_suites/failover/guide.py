@@ -1,33 +1,24 @@
-"""Reads the programs that the guide for clients prints."""
+"""Reads the programs of docs/operations/failover-clients.md."""
 
-import re
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parents[4] / "docs/operations/failover-clients.md"
+PROGRAMS = Path(__file__).resolve().parents[4] / "server/examples/failover"
 
-# For each language of the guide but Java: the name of the file, and the command that runs it.
-LANGUAGES = {
-    "python": ("example.py", ["python3", "-u"]),
-    "js": ("example.js", ["node"]),
-    "php": ("example.php", ["php", "-d", "include_path=php"]),
-    "ruby": ("example.rb", ["ruby", "-W0"]),
-    "perl": ("example.pl", ["perl"]),
-    "go": ("example.go", None),
-    "yaml": ("application.yaml", None),
-    "haproxy": ("haproxy.cfg", ["haproxy", "-db", "-f"]),
+# The command that runs a file, by its extension. Java and Go are compiled.
+INTERPRETERS = {
+    ".py": ["python3", "-u"],
+    ".js": ["node"],
+    ".php": ["php", "-d", "include_path=php"],
+    ".rb": ["ruby", "-W0"],
+    ".pl": ["perl"],
+    ".cfg": ["haproxy", "-db", "-f"],
 }
 
 
-def file_name(language, source):
-    if language == "java":
-        return re.search(r"public class (\w+)", source)[1] + ".java"
-    return LANGUAGES[language][0]
-
-
-def sections():
-    """The name of each section in the guide that has a program, and its blocks by the names of their files."""
-    for section in GUIDE.read_text().split("\n## ")[1:]:
-        name = section.split("\n")[0].lower().replace(" ", "-")
-        blocks = re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", section)
-        if blocks:
-            yield name, {file_name(language, source): source for language, source in blocks}
+def sources():
+    """For the name of each client, the texts of its files by their names."""
+    return {
+        folder.name: {file.name: file.read_text() for file in sorted(folder.iterdir()) if file.is_file()}
+        for folder in sorted(PROGRAMS.iterdir())
+        if folder.is_dir()
+    }

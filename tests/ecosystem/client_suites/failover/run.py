@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import compilers
-from guide import LANGUAGES, sections
+from guide import INTERPRETERS, sources
 from shard import DISCOVERY_OFFSET, LOGS, PASSWORD, PORTS, Shard, ask, connect, poll
 
 SPRING = Path(__file__).with_name("spring")
@@ -210,7 +210,7 @@ class Program:
 
 
 def adapt(source, scenario):
-    """Changes a block of the guide for the scenario."""
+    """Changes a file of the guide for the scenario."""
     if scenario != "frozen-host":
         source = re.sub(r"(?m)^.* frozen host\n", "", source)
 
@@ -224,7 +224,7 @@ def adapt(source, scenario):
 
 
 def examples(scenario):
-    guide = dict(sections())
+    guide = sources()
 
     # Spring's configuration is only safe as a whole, so no scenario changes it. No other program has a password.
     files = guide.pop("spring-boot") | {name: (SPRING / name).read_text() for name in ("MoreWorkers.java", "OtherParts.java")}
@@ -255,10 +255,9 @@ def build(example):
 
     if java_files := list(folder.glob("*.java")):
         return [compilers.java(example.library or example.name, java_files, example.main_class, folder)]
-    if "example.go" in example.files:
-        return [compilers.go(folder / "example.go", folder)]
-    interpreters = dict(LANGUAGES.values())
-    return [[*interpreters[name], folder / name] for name in example.files]
+    if "visits.go" in example.files:
+        return [compilers.go(folder / "visits.go", folder)]
+    return [[*INTERPRETERS[Path(name).suffix], folder / name] for name in example.files]
 
 
 def await_start(clients, circumstances):
