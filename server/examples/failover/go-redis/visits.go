@@ -1,3 +1,4 @@
+// Counts visits with go-redis, and follows a failover. See docs/operations/failover-clients.md.
 package main
 
 import (

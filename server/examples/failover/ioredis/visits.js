@@ -1,5 +1,7 @@
+// Counts visits with ioredis, and follows a failover. See docs/operations/failover-clients.md.
+
 const Redis = require("ioredis");
-const { setTimeout: sleep } = require("timers/promises");
+const { setTimeout: sleep } = require("node:timers/promises");
 
 const primary = new Redis({
   name: "mymaster",

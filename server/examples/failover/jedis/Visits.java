@@ -5,6 +5,7 @@ import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.exceptions.JedisException;
 
+/** Counts visits with Jedis, and follows a failover. See docs/operations/failover-clients.md. */
 public class Visits {
     public static void main(String[] args) throws InterruptedException {
         var members = new LinkedHashSet<HostAndPort>();

@@ -1,5 +1,7 @@
+// Counts visits with node-redis, and follows a failover. See docs/operations/failover-clients.md.
+
 const { createSentinel } = require("redis");
-const { setTimeout: sleep } = require("timers/promises");
+const { setTimeout: sleep } = require("node:timers/promises");
 
 const timeouts = { socket: { socketTimeout: 1000, reconnectStrategy: 100 }, pingInterval: 300 }; // frozen host
 const primary = createSentinel({

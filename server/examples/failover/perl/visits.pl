@@ -1,3 +1,5 @@
+# Counts visits with Redis.pm, and follows a failover. See docs/operations/failover-clients.md.
+
 use Redis;
 use Time::HiRes 'sleep';
 $| = 1;

@@ -1,4 +1,7 @@
 <?php
+// Counts visits with phpredis, and follows a failover. See docs/operations/failover-clients.md.
+// Each pass of the loop stands for one web request.
+
 ini_set('default_socket_timeout', 1); // frozen host
 
 function connect(): Redis {

@@ -1,4 +1,7 @@
 <?php
+// Counts visits with Predis, and follows a failover. See docs/operations/failover-clients.md.
+// Each pass of the loop stands for one web request.
+
 require 'vendor/autoload.php';
 
 function connect(): Predis\Client {

@@ -1,3 +1,4 @@
+// Counts visits with Redigo, and follows a failover. See docs/operations/failover-clients.md.
 package main
 
 import (

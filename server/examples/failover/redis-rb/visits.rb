@@ -1,3 +1,5 @@
+# Counts visits with redis-rb, and follows a failover. See docs/operations/failover-clients.md.
+
 require "connection_pool"
 require "redis"
 

@@ -5,6 +5,7 @@ import org.redisson.client.RedisException;
 import org.redisson.config.Config;
 import org.redisson.config.ReadMode;
 
+/** Counts visits with Redisson, and follows a failover. See docs/operations/failover-clients.md. */
 public class Visits {
     public static void main(String[] args) throws InterruptedException {
         var config = new Config();

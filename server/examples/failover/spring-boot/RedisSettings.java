@@ -18,6 +18,7 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactor
 import reactor.core.Disposable;
 import reactor.core.scheduler.Schedulers;
 
+/** Together with application.yaml, makes Lettuce follow a failover and send each write once. */
 @Configuration
 public class RedisSettings implements ClientResourcesBuilderCustomizer, NettyCustomizer {
     private final ChannelGroup channels = new DefaultChannelGroup(GlobalEventExecutor.INSTANCE);

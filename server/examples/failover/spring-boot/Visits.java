@@ -14,6 +14,7 @@ import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.data.redis.stream.*;
 import org.springframework.data.redis.stream.StreamMessageListenerContainer.StreamReadRequest;
 
+/** A counter, a subscriber and a stream reader that follow a failover. See docs/operations/failover-clients.md. */
 @SpringBootApplication
 public class Visits {
     static List<Object> countVisit(RedisConnection connection) {
