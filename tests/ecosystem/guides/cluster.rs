@@ -145,7 +145,7 @@ pub(crate) fn migrate(site: &Site) -> Result<()> {
     db1.run("redis-cli --cluster create 127.0.0.1:700{1..6} --cluster-replicas 1 --cluster-yes")?;
 
     keeps_its_data(site, || {
-        let [replace, promote] = blocks("cluster.md#migrate-from-redis-or-valkey")?;
+        let [replace, promote] = blocks("cluster-migration.md")?;
         for replica in PORTS.skip(3) {
             let primary = connect(db1, replica)?
                 .info()?

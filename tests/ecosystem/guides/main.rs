@@ -18,6 +18,7 @@ mod members;
 mod moving;
 mod page;
 mod replay;
+mod sentinel;
 mod site;
 mod upgrade;
 
@@ -36,16 +37,25 @@ const PAGES: &[&str] = &[
     "moving.md",
     "moving-live.md",
     "repair.md",
+    "replication.md",
     "restore.md",
+    "sentinel.md",
     "upgrade.md",
 ];
 
 /// The blocks that no test runs: the section, how the block begins, and the reason.
-const EXEMPT: &[(&str, &str, &str)] = &[(
-    "upgrade.md#install-the-new-version",
-    "sudo apt install",
-    "it needs the Debian package, which the suite `package` builds and installs",
-)];
+const EXEMPT: &[(&str, &str, &str)] = &[
+    (
+        "upgrade.md#install-the-new-version",
+        "sudo apt install",
+        "it needs the Debian package, which the suite `package` builds and installs",
+    ),
+    (
+        "sentinel.md#connect-a-client",
+        "from redis import",
+        "the machines have no Python",
+    ),
+];
 
 /// Each row has a name, a scenario, and the sections whose shell blocks it must all run. It becomes four tests: without
 /// tiering and compression, with each, and with both. A row that ends with `if tiered` becomes the two with tiering.
@@ -105,6 +115,11 @@ scenarios! {
     upgrade_with_sentinel: upgrade::with_sentinel, ["upgrade.md#with-sentinel"];
     upgrade_a_cluster: cluster::upgrade, ["cluster.md#create/1", "upgrade.md#a-cluster"];
 
+    sentinel_on_one_machine: sentinel::on_one_machine,
+        ["replication.md#start-a-primary-and-two-replicas", "sentinel.md#start-three-sentinels", "sentinel.md#try-a-failover"];
+    sentinel_on_separate_machines: sentinel::on_separate_machines,
+        ["replication.md#on-separate-machines", "sentinel.md#on-separate-machines"];
+
     start_and_replace_members: members::start_and_replace,
         ["failover.md#start-three-members", "failover.md#change-the-members"];
     convert_to_members: members::convert, ["members.md#convert-a-primary-and-its-replicas"];
@@ -121,7 +136,7 @@ scenarios! {
     swap_ports_with_valkey9: |site| moving::without_downtime(site, Valkey9), ["moving-live.md#without-downtime"];
     fail_over_from_redis7: |site| moving::with_sentinel(site, Redis7), ["moving-live.md#with-sentinel"];
     fail_over_from_valkey8: |site| moving::with_sentinel(site, Valkey8), ["moving-live.md#with-sentinel"];
-    migrate_a_cluster: cluster::migrate, ["cluster.md#migrate-from-redis-or-valkey"];
+    migrate_a_cluster: cluster::migrate, ["cluster-migration.md"];
     convert_files: moving::convert, ["moving.md#files-for-another-server"];
 }
 
