@@ -102,7 +102,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-replica-stopped",
             meaning: "This replica has stopped replicating because its memory is full and its store cannot accept values. \
-                See [At the limits](../operations/tiering.md#at-the-limits).",
+                See [At the limits](../operations/tiering-operation.md#at-the-limits).",
             remedy: "Raise `tiered-max-disk` or `maxmemory`, free up space in `tiered-dir`, or repair its disk. The \
                 replica then resumes by itself.",
         },
@@ -112,7 +112,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-failed",
             meaning: "Writing cold values has failed within the last minute. See [At the \
-                limits](../operations/tiering.md#at-the-limits).",
+                limits](../operations/tiering-operation.md#at-the-limits).",
             remedy: "Free up space in `tiered-dir`, or repair its disk.",
         },
     },
@@ -121,7 +121,7 @@ pub(super) static ALERTS: &[Row] = &[
         alert: AlertType {
             name: "tiered-read-errors",
             meaning: "Some cold values could not be read. See [If a value cannot be \
-                read](../operations/tiering.md#if-a-value-cannot-be-read).",
+                read](../operations/tiering-operation.md#if-a-value-cannot-be-read).",
             remedy: "Check the disk of `tiered-dir`. Switch to a replica, or delete the keys that get `IOERR`, because \
                 snapshots fail while they exist.",
         },
