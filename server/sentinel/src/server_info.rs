@@ -39,6 +39,8 @@ pub(crate) struct ServerInfo {
     pub(crate) is_handing_over: bool,
     /// The replicas of a primary.
     pub(crate) replicas: Vec<Address>,
+    /// Those of them that have skipped a write which they do not know. Only Dovetail reports that.
+    pub(crate) incomplete_replicas: Vec<Address>,
     /// The primary of a replica.
     pub(crate) primary_address: Option<Address>,
     pub(crate) is_primary_link_up: bool,
@@ -71,6 +73,7 @@ impl Default for ServerInfo {
             role: None,
             is_handing_over: false,
             replicas: Vec::new(),
+            incomplete_replicas: Vec::new(),
             primary_address: None,
             is_primary_link_up: false,
             primary_link_down_secs: None,
@@ -121,13 +124,20 @@ impl ServerInfo {
                 "quorum_state" => info.is_linearizable = true,
                 // A line of the section `Keyspace`, such as `db0:keys=5`.
                 _ if value.starts_with("keys=") => info.has_keys = true,
-                _ => info.replicas.extend(replica(field, value)),
+                _ if let Some(address) = replica(field, value) => {
+                    if value.contains(",skipped=") {
+                        info.incomplete_replicas.push(address.clone());
+                    }
+                    info.replicas.push(address);
+                }
+                _ => {}
             }
         }
 
         info.is_synced &= info.offset != NO_OFFSET;
         info.is_synced |= info.is_primary_link_up;
         info.replicas.truncate(REPLICAS_MAX);
+        info.incomplete_replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
         info
     }
@@ -162,7 +172,7 @@ mod tests {
     fn the_replicas_of_a_primary_are_parsed() {
         let server_info = ServerInfo::read(
             "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
-             slave0:ip=10.0.0.2,port=1,state=online,offset=1,lag=0\r\n\
+             slave0:ip=10.0.0.2,port=1,state=online,offset=1,lag=0,skipped=arset\r\n\
              slave1:10.0.0.3,2,online\r\nslave2:ip=,port=0\r\nslave_x:1,2\r\n\
              quorum_state:primary\r\nrun_id:abc\r\n",
         );
@@ -172,6 +182,7 @@ mod tests {
             .map(Address::to_string)
             .collect();
         assert_eq!(replicas, ["10.0.0.2 1", "10.0.0.3 2"]);
+        assert_eq!(server_info.incomplete_replicas, server_info.replicas[..1]);
         assert_eq!(server_info.role, Some(Role::Primary));
         assert!(server_info.is_linearizable);
         assert_eq!(server_info.run_id, "abc");

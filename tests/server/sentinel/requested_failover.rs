@@ -3,7 +3,7 @@
 use crate::group::{Group, Make, NAME, OURS, Plan, field, start_sentinel};
 use crate::load::{Load, ensure_kept};
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::{Launch, Node, until};
+use dovetail_tests::{Launch, Node, Replicated, Sentinels, Value, until};
 
 const BOTH: [Make; 2] = [Make::Dovetail, Make::Redis];
 
@@ -34,6 +34,31 @@ fn ensure_lossless(servers: Make, request: &str) -> Result<()> {
     }
     let kept = load.end()?;
     ensure_kept(&kept, group.server(primary)?).with_context(|| group.logs())
+}
+
+#[test]
+fn a_replica_that_has_skipped_a_write_comes_last() -> Result<()> {
+    let node = |make: Make| Node::new(&make.launch()?);
+    let replicas = vec![node(Make::Redis)?, node(Make::Dovetail)?];
+    let servers = Replicated::of(node(Make::Dovetail)?, replicas)?;
+    servers.primary.run("JSON.SET k $ 1")?;
+    until("the primary has its verdict", || {
+        let info = servers.primary.run("INFO replication")?.text();
+        Ok(info.contains(",skipped=json.set").then_some(()))
+    })?;
+
+    let nodes = vec![Node::new(&Launch::bare(&Make::Dovetail.program()?))?];
+    let sentinels = Sentinels::of(nodes, &servers, NAME, "")?;
+    let sentinel = &sentinels.nodes[0];
+    until("the sentinel knows both replicas", || {
+        let reply = sentinel.run(&format!("SENTINEL REPLICAS {NAME}"))?;
+        let is_known = |replica: &Value| field(replica, "runid").is_some_and(|id| !id.is_empty());
+        let replicas = reply.items().context("the replicas")?;
+        Ok(replicas.iter().all(is_known).then_some(()))
+    })?;
+
+    sentinel.run(&format!("SENTINEL FAILOVER {NAME}"))?;
+    servers.replicas[1].await_field("role", "master")
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
 use super::primary::restart::primary_after_loading;
+use super::primary::skipped_writes::Verdict;
 use super::replica::primary_state::{PrimaryConn, Upstream};
 use super::replica::received_stream::Stream;
 use super::roles::replica_address;
@@ -160,8 +161,12 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
 
     for (index, replica) in replication.replicas.servers().enumerate() {
         let address = replica_address(replica, view.ctx.server.clients).unwrap_or_default();
+        let skipped = match replica.verdict {
+            Verdict::Skipped(command) => format!(",skipped={command}"),
+            Verdict::Counts | Verdict::Pending => String::new(),
+        };
         let line = format!(
-            "ip={address},port={},state={},offset={},lag={},type=replica",
+            "ip={address},port={},state={},offset={},lag={},type=replica{skipped}",
             replica.port,
             replica.stage.name().unwrap_or_default(),
             replica.acked_offset,

@@ -85,10 +85,15 @@ impl Group {
                     .and(own_obstacle),
                 obstacle => obstacle,
             };
-            match obstacle {
-                Some(obstacle) => passed_over.push((id, obstacle)),
-                None => candidates.push((!has_copy, rank(&replica.node.server_info), id)),
+            if let Some(obstacle) = obstacle {
+                passed_over.push((id, obstacle));
+                continue;
             }
+
+            let mut incomplete = self.primary.server_info.incomplete_replicas.iter();
+            let has_skipped = incomplete.any(|it| state.is_same(it, &replica.node.address));
+            let rank = rank(&replica.node.server_info, has_skipped);
+            candidates.push((!has_copy, rank, id));
         }
 
         let best = candidates.into_iter().min().map(|(.., id)| id);
@@ -155,10 +160,16 @@ impl Group {
     }
 }
 
-/// Sorts the best replica first: lowest priority number, then highest offset, then first run id.
-fn rank(info: &ServerInfo) -> impl Ord + use<> {
+/// Sorts the best replica first: lowest priority number, then no skipped write, then highest offset, then first run id.
+fn rank(info: &ServerInfo, has_skipped: bool) -> impl Ord + use<> {
     let name = info.run_id.to_ascii_lowercase();
-    (info.priority, Reverse(info.offset), name.is_empty(), name)
+    (
+        info.priority,
+        has_skipped,
+        Reverse(info.offset),
+        name.is_empty(),
+        name,
+    )
 }
 
 /// The inputs for selecting the replica to promote, apart from the `Group`.
@@ -276,7 +287,7 @@ pub(super) mod tests {
             .replicas
             .iter()
             .filter(|(_, replica)| selector.obstacle(group, replica).is_none())
-            .min_by_key(|(_, replica)| rank(&replica.node.server_info))
+            .min_by_key(|(_, replica)| rank(&replica.node.server_info, false))
             .map(|(id, _)| id.0)
     }
 
@@ -302,6 +313,13 @@ pub(super) mod tests {
             chosen(&group(&[server_info(10, 1, ""), server_info(10, 1, "z")])),
             Some(3)
         );
+    }
+
+    #[test]
+    fn a_skipped_write_weighs_more_than_the_offset_and_less_than_the_priority() {
+        let incomplete = || rank(&server_info(10, 9, "a"), true);
+        assert!(rank(&server_info(10, 1, "b"), false) < incomplete());
+        assert!(incomplete() < rank(&server_info(50, 9, "b"), false));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Finds the replicas that have skipped a write, so that WAIT does not count them and FAILOVER does not promote them.
+//! Finds the replicas that have skipped a write, so that WAIT does not count them and FAILOVER does not promote them. INFO names
+//! them for Sentinel.
 //!
 //! Redis and Valkey ignore a command of their primary that they do not know, and acknowledge it all the same.
 //!
@@ -124,7 +125,7 @@ impl SkippedWrites {
         self.publish(replicas);
     }
 
-    /// Copies the verdicts to the rows of the replicas, where WAIT and FAILOVER read them.
+    /// Copies the verdicts to the rows of the replicas, where WAIT, FAILOVER and INFO read them.
     fn publish(&self, replicas: &mut Replicas) {
         for peer in self.peers.values() {
             if let Some(row) = replicas.get_mut(peer.conn) {
