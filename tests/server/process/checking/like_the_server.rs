@@ -1,11 +1,14 @@
 //! `dovetail-check` calls files intact exactly if the server starts with them, and can read their formats.
 
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
-use dovetail_tests::durable::{Start, aof_folder, records, start_in, write_aof};
+use dovetail_tests::durable::{
+    Start, aof_folder, last_increment, records, start_in, stop, write_aof,
+};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::{Setup, one_poller};
@@ -97,6 +100,33 @@ fn logs_of_a_right_format_get_the_verdict_of_the_server(setup: &Setup) -> Result
     check(&["--no-replay"], &path)?.expect(0, &[])
 }
 
+fn a_write_that_would_fail_is_reported_until_its_loss_is_accepted(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let launch = setup.launch().option("appendonly", "yes");
+    let server = launch.option("aof-checksum", "no").start()?;
+    send(&mut server.client()?, &["SET k v", "DEL k", "RPUSH k a"])?;
+    let dir = stop(server)?;
+    let folder = aof_folder(dir.path());
+    check(&[], &folder)?.expect(0, &[])?;
+
+    let without_del = records(&["SELECT 0", "SET k v", "RPUSH k a"]);
+    fs::write(last_increment(dir.path())?, without_del)?;
+    let answer = check(&[], &folder)?;
+    answer.expect(
+        1,
+        &["refused by a server", "no longer fits 1 of its writes"],
+    )?;
+    check(&["--no-replay"], &folder)?.expect(0, &[])?;
+
+    let (_, advice) = answer.out.split_once("run: ").context("the advice")?;
+    let command = advice.lines().next().context("its command")?;
+    ensure!(Command::new("sh").args(["-c", command]).status()?.success());
+    ensure!(verdict(setup, dir)?);
+    Ok(())
+}
+
 fn mutated_files_get_the_verdict_of_the_server(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -141,5 +171,6 @@ fn mutated_files_get_the_verdict_of_the_server(setup: &Setup) -> Result<()> {
 one_poller!(
     snapshots_with_a_right_checksum_get_the_verdict_of_the_server,
     logs_of_a_right_format_get_the_verdict_of_the_server,
+    a_write_that_would_fail_is_reported_until_its_loss_is_accepted,
     mutated_files_get_the_verdict_of_the_server
 );
