@@ -4,7 +4,8 @@ use crate::persistence::JobSave;
 use dovetail_base::Micros;
 use dovetail_seam::counters::Counters;
 use dovetail_seam::disk::{
-    Access, Claim, Disk, DiskJob, DiskResult, DiskSpace, FileId, FinishedSync, Open, Sync,
+    Access, Claim, Disk, DiskJob, DiskResult, DiskSpace, FileId, FileTimes, FinishedSync, Open,
+    Sync,
 };
 use dovetail_seam::persistence::{Save, SharedDisk};
 use dovetail_seam::save_file::{BackgroundSave, Packer};
@@ -258,6 +259,10 @@ impl<L: Layer> Disk for Layered<L> {
 
     fn stamp(&mut self, path: &Path) -> DiskResult<u64> {
         self.below.stamp(path)
+    }
+
+    fn times(&mut self, path: &Path) -> Option<FileTimes> {
+        self.below.times(path)
     }
 
     fn space(&mut self, path: &Path) -> DiskResult<DiskSpace> {

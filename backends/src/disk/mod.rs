@@ -26,7 +26,7 @@ use claim::ClaimedFolder;
 use dovetail_base::Micros;
 use dovetail_seam::disk::{
     Access, Claim, Disk, DiskEntry, DiskError, DiskJob, DiskResult, DiskSettings, DiskSpace,
-    FileId, FinishedSync, Open, Sync,
+    FileId, FileTimes, FinishedSync, Open, Sync,
 };
 use dovetail_seam::parameters::ParameterValues;
 use dovetail_seam::persistence::{Save, SharedDisk};
@@ -309,6 +309,10 @@ impl Disk for SystemDisk {
 
     fn stamp(&mut self, path: &Path) -> DiskResult<u64> {
         run_at(path, || file::status_changed(path))
+    }
+
+    fn times(&mut self, path: &Path) -> Option<FileTimes> {
+        disk_call(|| file::times(path))
     }
 
     fn space(&mut self, path: &Path) -> DiskResult<DiskSpace> {

@@ -7,7 +7,7 @@ pub use super::permissions::{close_to_others, create_replacement, create_secret_
 
 use super::permissions::{Readers, would_link_expose};
 use super::{checked, failed, os, retry_interrupted};
-use dovetail_seam::disk::{Access, DiskSpace};
+use dovetail_seam::disk::{Access, DiskSpace, FileTimes};
 use dovetail_seam::poller::SystemError;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
@@ -17,6 +17,7 @@ use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
 };
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 /// The mode in which a file is opened. Writes always append to the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +153,15 @@ pub(crate) fn status_changed(path: &Path) -> Result<u64, SystemError> {
     let metadata = converted("stat", fs::metadata(path))?;
     let nanos = metadata.ctime().wrapping_mul(1_000_000_000);
     Ok(nanos.wrapping_add(metadata.ctime_nsec()).cast_unsigned())
+}
+
+/// The birth time and the `mtime` of the file at `path`.
+pub(crate) fn times(path: &Path) -> Option<FileTimes> {
+    let metadata = fs::metadata(path).ok()?;
+    let created = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    // Some file systems report 0 instead of no birth time.
+    (!created.is_zero()).then_some(FileTimes { created, modified })
 }
 
 pub(crate) fn truncate(file: &File, len: u64) -> Result<(), SystemError> {

@@ -27,6 +27,7 @@ use dovetail_base::Micros;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Identifies an open file. A disk never uses a number twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,6 +108,15 @@ pub struct FinishedSync {
     pub len: u64,
     /// Whether the sync has succeeded. After an error, the bytes that were not synced before may be lost.
     pub result: Result<(), SystemError>,
+}
+
+/// The times of a file, since 1970. A new name, owner or mode changes neither.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileTimes {
+    /// When the file was created. A copy has a later time, even if it preserves `modified`.
+    pub created: Duration,
+    /// When its data were last written.
+    pub modified: Duration,
 }
 
 /// The size of a file system, and how much of it is free.
@@ -329,6 +339,10 @@ pub trait Disk: fmt::Debug {
     /// Those of the system.
     fn stamp(&mut self, _path: &Path) -> DiskResult<u64> {
         Ok(0)
+    }
+    /// The times of the file at `path`. `None` if there is no such file, or the file system does not keep both.
+    fn times(&mut self, _path: &Path) -> Option<FileTimes> {
+        None
     }
     /// The space of the file system that has `path`.
     ///

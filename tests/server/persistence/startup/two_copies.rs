@@ -13,7 +13,7 @@ use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Launch, Setup, one_poller};
 
-use super::{OF_REDIS, RECORD, listing, loads, logging, refuses};
+use super::{OF_REDIS, RECORD, listing, loads, logging, refuses, unconfigured};
 
 const OFF: &str = "CONFIG SET appendonly no";
 const ON: &str = "CONFIG SET appendonly yes";
@@ -166,6 +166,63 @@ fn the_snapshot_of_another_server_stops_the_start(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// Runs a script in `dir`, in which `$B` is an empty directory elsewhere.
+fn shell(dir: &TempDir, backups: &TempDir, script: &str) -> Result<()> {
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).env("B", backups.path());
+    ensure!(
+        shell.current_dir(dir.path()).status()?.success(),
+        "{script}"
+    );
+    Ok(())
+}
+
+/// A folder in which `a` is `old` in the last snapshot, and `new` in the AOF.
+fn with_newer_aof(launch: &Launch) -> Result<TempDir> {
+    run(launch, &[OLD, "SAVE", NEW])
+}
+
+fn a_restored_copy_of_the_last_snapshot_stops_the_start(setup: &Setup) -> Result<()> {
+    if fs::metadata(TempDir::new()?.path())?.created().is_err() {
+        // This file system cannot tell a file from its copy.
+        return Ok(());
+    }
+
+    // The times of files are coarse, so `touch` stands in for the time that passes until a real restore.
+    let in_place = "cp dump.rdb $B; cp $B/dump.rdb .; touch -t 203001010000 dump.rdb";
+    let with_its_time = "cp -p dump.rdb copy; mv copy dump.rdb";
+    for (launch, restore, choice, value) in [
+        (unconfigured(setup), in_place, "To load it", "old"),
+        (logging(setup), with_its_time, "give up", "new"),
+    ] {
+        let dir = run_in(&launch, with_newer_aof(&launch)?, &[])?;
+        shell(&dir, &TempDir::new()?, restore)?;
+        let dir = choose(&launch, dir, choice).context(restore)?;
+        loads(&launch, dir, &[("a", value)])?;
+    }
+    Ok(())
+}
+
+fn a_copy_of_the_whole_folder_is_no_restored_snapshot(setup: &Setup) -> Result<()> {
+    let launch = unconfigured(setup);
+    let record = format!("appendonlydir/{RECORD}");
+    // As with rsync, which skips the base file because it has not changed.
+    let changed_files = format!("for f in dump.rdb {record}; do cp $f copy; mv copy $f; done");
+    for script in [
+        "cp -R . $B; rm -r ./*; cp -R $B/. .",
+        "cp -Rp . $B; rm -r ./*; cp -Rp $B/. .",
+        "cp -R . $B; cp -R $B/. .",
+        &changed_files,
+        "chmod 600 dump.rdb; ln dump.rdb backup",
+    ] {
+        let dir = run_in(&launch, with_newer_aof(&launch)?, &[])?;
+        shell(&dir, &TempDir::new()?, script)?;
+        let server = start_in_dir(&launch, dir).context(script.to_owned())?;
+        server.client()?.expect("GET a", "$3\r\nnew\r\n")?;
+    }
+    Ok(())
+}
+
 fn without_a_record_a_foreign_snapshot_is_kept(setup: &Setup) -> Result<()> {
     let other = run(&setup.launch(), &[NEW, "SAVE"])?;
     for snapshot in [&fs::read(other.path().join("dump.rdb"))?, OF_REDIS] {
@@ -261,6 +318,8 @@ one_poller!(
     writes_on_their_way_to_the_aof_do_not_count_as_newer,
     a_snapshot_is_kept_if_the_aof_has_lost_its_end,
     the_snapshot_of_another_server_stops_the_start,
+    a_restored_copy_of_the_last_snapshot_stops_the_start,
+    a_copy_of_the_whole_folder_is_no_restored_snapshot,
     without_a_record_a_foreign_snapshot_is_kept,
     a_crash_between_a_save_and_its_record_is_no_restore,
     an_aof_that_a_server_has_ignored_before_stops_no_start,

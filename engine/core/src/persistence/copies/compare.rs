@@ -72,7 +72,7 @@ impl Comparison {
 
 /// Reads the few parts of stored files that a comparison needs.
 pub(in crate::persistence) struct Inspector {
-    disk: SharedDisk,
+    pub(super) disk: SharedDisk,
     options: ReadOptions,
 }
 

@@ -1,6 +1,7 @@
 //! The record beside the AOF, which says whose AOF it is, and which snapshot that server has left last.
 //!
-//! Without it, an older snapshot that somebody has restored would look like the last one before a crash.
+//! Without it, an older snapshot that somebody has restored would look like the last one before a crash. A copy of that last
+//! one has the same bytes, so only [`Originals`] show that it was restored.
 //!
 //! Invariant: a record that is missing, torn or out of date stops no start. So the server need not sync it after a save.
 
@@ -33,6 +34,40 @@ enum LastSnapshot {
     Known(Stamp),
 }
 
+/// Stamps of the times of files, which tell them from copies. `None` if the times are unknown.
+///
+/// A snapshot that is a copy was restored on its own only if the files of the AOF are no copies. Otherwise somebody has copied or
+/// restored the whole directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Originals {
+    snapshot: Option<Stamp>,
+    aof: Option<Stamp>,
+}
+
+impl Originals {
+    fn stamp_of_file(disk: &mut dyn Disk, path: &Path) -> Option<Stamp> {
+        let times = disk.times(path)?;
+        let nanos = [times.created, times.modified].map(|time| time.as_nanos().to_le_bytes());
+        Some(Stamp::of(nanos.as_flattened()))
+    }
+
+    /// It takes both files. A tool that skips equal files leaves the base alone, and one that overwrites files keeps their times
+    /// of creation. The record cannot have its own time of modification.
+    fn stamp_of_aof(disk: &mut dyn Disk, base: &Path, record: &Path) -> Option<Stamp> {
+        let base = Self::stamp_of_file(disk, base)?;
+        let created = disk.times(record)?.created.as_nanos();
+        Some(Stamp::of(format!("{base} {created}").as_bytes()))
+    }
+
+    /// Whether the `snapshot` has been written again, and the `base` and the `record` have not.
+    fn lack_only(self, disk: &mut dyn Disk, snapshot: &Path, base: &Path, record: &Path) -> bool {
+        let snapshots = self.snapshot.zip(Self::stamp_of_file(disk, snapshot));
+        let aofs = self.aof.zip(Self::stamp_of_aof(disk, base, record));
+        snapshots.is_some_and(|(then, now)| then != now)
+            && aofs.is_some_and(|(then, now)| then == now)
+    }
+}
+
 /// The contents of the file. Those of an unreadable one are the default, which matches no server and no AOF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
@@ -43,6 +78,7 @@ pub(super) struct Record {
     aof_bytes: u64,
     /// Whether the server has the AOF by default.
     pub(super) is_default: bool,
+    originals: Originals,
     /// The server's `dbfilename` at its start, and the present one if that differs. See [`owner_name`].
     pub(super) owners: Vec<String>,
 }
@@ -78,14 +114,19 @@ impl Record {
             },
             aof_bytes: words.next()?.parse().ok()?,
             is_default: words.next()? == BY_DEFAULT,
+            originals: Originals {
+                snapshot: words.next().and_then(Stamp::parse),
+                aof: words.next().and_then(Stamp::parse),
+            },
             owners: lines.map(str::to_owned).collect(),
         })
     }
 
-    /// Replaces the file, because a copy of the directory may be made of hard links.
-    fn write(&self, disk: &mut dyn Disk, path: &Path) -> DiskResult<()> {
+    /// Replaces the file, because a copy of the directory may be made of hard links. `base` is the AOF's first file.
+    fn write(&mut self, disk: &mut dyn Disk, path: &Path, base: Option<&Path>) -> DiskResult<()> {
         let temporary = path.with_added_extension("tmp");
         let file = create_replacement(disk, &temporary, Open::Create, path)?;
+        self.originals.aof = base.and_then(|base| Originals::stamp_of_aof(disk, base, &temporary));
         let written = append_text(disk, file, &self.to_string());
         disk.close(file);
         let renamed = written.and_then(|()| disk.rename(&temporary, path));
@@ -105,8 +146,10 @@ impl Record {
         inspector: &Inspector,
         config: &Config,
     ) -> bool {
-        let base = aof.first().and_then(|base| inspector.header(base));
-        let is_current = base.is_some_and(|base| base.stamp() == self.base);
+        let Some(base) = aof.first() else {
+            return false;
+        };
+        let is_current = (inspector.header(base)).is_some_and(|header| header.stamp() == self.base);
         if !is_current
             || self.snapshot == LastSnapshot::Unknown
             || !self.follows_snapshot_of(config)
@@ -117,9 +160,14 @@ impl Record {
             return false;
         };
 
-        // A crash may have come between a save and its record. Earlier versions write no record at all.
-        let is_later = self.position_of(mark) >= Some(self.aof_bytes.min(total_len(aof)));
-        if self.snapshot == LastSnapshot::Known(fingerprint) || is_later {
+        let is_own = if self.snapshot == LastSnapshot::Known(fingerprint) {
+            let disk = &mut *inspector.disk.borrow_mut();
+            !(self.originals).lack_only(disk, &snapshot.path, &base.path, &path(config))
+        } else {
+            // A crash may have come between a save and its record. Earlier versions write no record at all.
+            self.position_of(mark) >= Some(self.aof_bytes.min(total_len(aof)))
+        };
+        if is_own {
             return false;
         }
         match inspector.origin(snapshot) {
@@ -150,7 +198,14 @@ impl fmt::Display for Record {
             LastSnapshot::Known(fingerprint) => fingerprint.to_string(),
         };
 
-        writeln!(out, "{} {snapshot} {} {reason}", self.base, self.aof_bytes)?;
+        write!(out, "{} {snapshot} {} {reason}", self.base, self.aof_bytes)?;
+        for original in [self.originals.snapshot, self.originals.aof] {
+            match original {
+                Some(stamp) => write!(out, " {stamp}")?,
+                None => write!(out, " {UNKNOWN}")?,
+            }
+        }
+        writeln!(out)?;
         (self.owners.iter()).try_for_each(|name| writeln!(out, "{name}"))
     }
 }
@@ -226,6 +281,17 @@ impl PersistenceState {
 
     /// Before a snapshot begins: makes sure that no start takes it for one from outside, whatever becomes of the save.
     pub(in crate::persistence) fn prepare_record(&mut self, config: &Config) {
+        // If the AOF has not grown since the last snapshot, the new one can have the same bytes, like a copy of it.
+        let may_be_repeated = |record: &mut Record| {
+            record.aof_bytes == self.progress.size
+                && record.originals.snapshot.is_some()
+                && record.follows_snapshot_of(config)
+        };
+        if let Some(mut record) = self.copies.record.take_if(may_be_repeated) {
+            record.originals.snapshot = None;
+            self.store_record(record, config);
+        }
+
         if let Some(record) = &mut self.copies.record
             && record.follows_snapshot_of(config)
         {
@@ -251,6 +317,7 @@ impl PersistenceState {
     fn note_snapshot_in(&self, record: &mut Record, context: &SaveContext<'_>) {
         let path = folder(context.config).join(context.config.persistence.dbfilename.to_text());
         let len = len_if_present(&mut *self.disk.borrow_mut(), &path);
+        record.originals.snapshot = Originals::stamp_of_file(&mut *self.disk.borrow_mut(), &path);
         let identify = |len| self.inspector(context).identify(&snapshot_file(path, len));
 
         record.snapshot = match len.map(|len| len.map(identify)) {
@@ -263,10 +330,11 @@ impl PersistenceState {
         };
     }
 
-    fn store_record(&mut self, record: Record, config: &Config) {
+    fn store_record(&mut self, mut record: Record, config: &Config) {
         let path = path(config);
+        let base = self.store.with_backups(|aof| aof.base_file()).flatten();
         let disk = &mut *self.disk.borrow_mut();
-        if record.write(disk, &path).is_err() {
+        if record.write(disk, &path, base.as_deref()).is_err() {
             erase(disk, &path);
         }
         self.copies.record = Some(record);
@@ -292,11 +360,18 @@ mod tests {
             snapshot: LastSnapshot::Known(Stamp::of(b"snapshot")),
             aof_bytes: 4711,
             is_default: true,
+            originals: Originals {
+                snapshot: None,
+                aof: Some(Stamp::of(b"times")),
+            },
             owners: ["dump.rdb", "two\nlines"].map(owner_name).to_vec(),
         };
         let text = record.to_string();
         assert_eq!(Record::parse(&text), Some(record));
         assert_eq!(Record::parse(&text[..text.len() - 1]), None);
         assert_eq!(Record::parse(""), None);
+
+        let earlier = Record::parse("1 2 3 default\ndump.rdb\n");
+        assert_eq!(earlier.map(|it| it.originals), Some(Originals::default()));
     }
 }
