@@ -32,6 +32,8 @@ one_poller! {
     a_killed_replica_has_its_old_dataset_or_the_new_one,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_seed_replaces_the_values_that_scripts_have_read_ahead,
+    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+    a_promoted_replica_confirms_writes_only_with_its_checkpoint,
     a_checkpoint_waits_until_the_seed_is_sent,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_damaged_value_does_not_keep_a_replica_from_the_others,
@@ -342,6 +344,20 @@ fn a_killed_replica_has_its_old_dataset_or_the_new_one(setup: &Setup) -> Result<
     ensure_same_digests(&[&primary, &replica])?;
     ensure!(counter(&primary, "sync_full")? == full_resyncs);
     Ok(())
+}
+
+fn a_promoted_replica_confirms_writes_only_with_its_checkpoint(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let primary = start_filled(&launch)?;
+    let slow = launch.clone().option("rdb-key-save-delay", "1000");
+    let replica = start_replica(&slow, primary.port())?;
+    ensure_seeded(&replica)?;
+    replica.client()?.expect("REPLICAOF NO ONE", OK)?;
+    replica.client()?.expect("SET confirmed 1", OK)?;
+
+    let restarted = start_in_dir(&launch, kill(replica)?)?;
+    let size = format!(":{}\r\n", keys() + 1);
+    restarted.client()?.expect("DBSIZE", &size)
 }
 
 fn a_seed_replaces_the_values_that_scripts_have_read_ahead(setup: &Setup) -> Result<()> {

@@ -27,6 +27,7 @@ one_poller! {
     a_copy_is_removed_when_a_save_needs_its_space,
     a_copy_stays_if_the_data_compress_well_enough,
     a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof,
+    a_promotion_after_a_broken_transfer_confirms_writes_only_with_the_new_aof,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     a_copy_is_removed_when_a_full_resync_needs_its_space,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
@@ -321,6 +322,7 @@ fn start_with_copy(setup: &Setup, launch_replica: &Launch) -> Result<(Server, Se
     replica.wait_log("The data of this replica are set aside")?;
     await_same_offset(&[&primary, &replica])?;
     replica.client()?.await_field("full_sync_unsaved", "0")?;
+    await_no_rewrite(&replica)?;
     ensure!(!replica.log().contains(REMOVED), "{}", replica.log());
     Ok((primary, replica))
 }
@@ -396,9 +398,12 @@ fn a_copy_is_removed_when_the_aof_needs_its_space(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-fn a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof(setup: &Setup) -> Result<()> {
-    const ENDLESS_US: &str = "1000000000";
-    let launch = with_aof(setup).option("repl-diskless-load", "flushdb");
+/// A delay for each key with which no snapshot gets complete.
+const ENDLESS_US: &str = "1000000000";
+
+/// A replica that has deleted its keys for a snapshot which never arrives. Its AOF still has them.
+fn start_with_broken_transfer(setup: &Setup, launch: &Launch) -> Result<Server> {
+    let launch = launch.clone().option("repl-diskless-load", "flushdb");
     let replica = start_replica_with_keys(&launch, &without_disk(setup).start()?)?;
     let mut client = replica.client()?;
 
@@ -413,13 +418,38 @@ fn a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof(setup: &Setup
     admin.expect("CONFIG SET requirepass unknown", OK)?;
     admin.say("CLIENT KILL TYPE replica")?;
     client.await_field("loading", "0")?;
+    Ok(replica)
+}
 
-    // The new base file never gets complete.
-    client.expect(&format!("CONFIG SET rdb-key-save-delay {ENDLESS_US}"), OK)?;
+fn a_promotion_after_a_broken_transfer_confirms_writes_only_with_the_new_aof(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_aof(setup);
+    let replica = start_with_broken_transfer(setup, &launch)?;
+    let mut client = replica.client()?;
+    client.expect("CONFIG SET rdb-key-save-delay 100000", OK)?;
     client.pipeline(&[
         vec!["REPLICAOF", "NO", "ONE"],
         vec!["MSET", "new", "1", "newer", "2"],
     ])?;
+
+    let restarted = crash_and_restart(&launch, replica)?;
+    restarted.client()?.expect("EXISTS new newer", ":2\r\n")?;
+    restarted.client()?.expect("DBSIZE", ":2\r\n")
+}
+
+fn a_promotion_after_a_broken_transfer_adds_nothing_to_the_old_aof(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let replica = start_with_broken_transfer(setup, &launch)?;
+
+    // The new base file never gets complete, so the write gets no reply.
+    let (mut client, mut writer) = (replica.client()?, replica.client()?);
+    client.expect(&format!("CONFIG SET rdb-key-save-delay {ENDLESS_US}"), OK)?;
+    writer.send_raw(b"REPLICAOF NO ONE\r\nMSET new 1 newer 2\r\n")?;
+    until("the write has run", || {
+        Ok((client.say("DBSIZE")?.integer() == Some(2)).then_some(()))
+    })?;
+
     let restarted = crash_and_restart(&launch, replica)?;
     let found = restarted.client()?.say("EXISTS k new")?;
     ensure!(

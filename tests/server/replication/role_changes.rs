@@ -40,6 +40,7 @@ one_poller! {
     a_paused_replica_executes_what_it_has_received_when_it_is_promoted,
     #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
+    a_promoted_replica_survives_a_kill_before_the_rewrite_after_its_resync,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
     an_old_primary_rejoins_after_a_failover,
     #[ignore = "needs Redis 8.8"]
@@ -485,6 +486,45 @@ fn the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill(setup: &Setup
         replica.signal("KILL")?;
         let again = start_in_dir(&logs, replica.into_dir())?;
         ensure_same(&contents(&mut client)?, &contents(&mut again.client()?)?)?;
+    }
+    Ok(())
+}
+
+fn a_promoted_replica_survives_a_kill_before_the_rewrite_after_its_resync(
+    setup: &Setup,
+) -> Result<()> {
+    let primary = quick_replication(setup.launch()).start()?;
+    primary.client()?.run("MSET a 1 b 2")?;
+    let default_aof = Launch::bare(&setup.program).option("bind", "127.0.0.1");
+    let commands = with_synced_aof(setup).option("aof-use-rdb-preamble", "no");
+
+    // An empty replica loads the snapshot while it arrives, and so do those with `swapdb` and `flushdb`.
+    for (launch, old_data, load) in [
+        (&default_aof, &[][..], "disabled"),
+        (&default_aof, &["SET old 1", "SAVE"], "disabled"),
+        (&commands, &["SET old 1"], "swapdb"),
+        (&commands, &["SET old 1"], "flushdb"),
+    ] {
+        let mut replica = launch.clone().option("repl-diskless-load", load).start()?;
+        let mut client = replica.client()?;
+        for command in old_data {
+            client.run(command)?;
+        }
+        // The rewrite takes longer than this test may wait.
+        client.run("CONFIG SET rdb-key-save-delay 1000000000")?;
+        replicate_from(&replica, primary.port())?;
+        await_replication(&replica)?;
+        primary.client()?.run("INCR a")?;
+        await_same_offset(&[&primary, &replica])?;
+        client.await_field("aof_rewrite_in_progress", "1")?;
+
+        client.run("REPLICAOF NO ONE")?;
+        client.run("SET confirmed 1")?;
+        let expected = contents(&mut client)?;
+        replica.signal("KILL")?;
+        replica.wait_exit()?;
+        let restarted = start_in_dir(launch, replica.into_dir())?;
+        ensure_same(&expected, &contents(&mut restarted.client()?)?)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Finds the stored files, and opens the AOF for appending.
 
 use super::super::files::Files;
-use super::super::folder::Folder;
+use super::super::folder::{Folder, KeptIncrement};
 use super::super::rdb;
 use super::recover::recover_last_file;
 use super::rewrite::create_temporary_increment;
@@ -9,7 +9,7 @@ use super::writer::Increment;
 use dovetail_aof::{ChecksumWriter, Manifest};
 use dovetail_seam::disk::Open;
 use dovetail_seam::persistence::{
-    AofEnd, FileRole, Format, PersistError, PersistResult, Settings, StoredFile, StoredFiles,
+    AofEnd, FileRole, Format, PersistError, PersistResult, Save, Settings, StoredFile, StoredFiles,
 };
 use std::path::Path;
 
@@ -233,6 +233,33 @@ impl Opener<'_> {
             is_listed: false,
             earlier_bytes: 0,
             base_bytes: 0,
+        })
+    }
+
+    /// Starts an AOF while the server runs, and moves the synced RDB file `snapshot` in as its base.
+    pub(super) fn start_with_base(self, snapshot: &Path) -> PersistResult<Opened> {
+        let save = Save {
+            format: Format::Rdb,
+            target: snapshot.to_path_buf(),
+            ..self.folder.base_save(self.settings)
+        };
+        let mut opened = self.start_live()?;
+
+        let installed = opened.folder.install_base(&save, KeptIncrement::Temporary);
+        let synced = installed.and_then(|base| {
+            base.manifest.synced.clone()?;
+            Ok(base)
+        });
+        let base = synced.inspect_err(|_| opened.files.close(opened.increment.file))?;
+
+        if let Some(path) = base.renamed_increment {
+            opened.increment.path = path;
+        }
+        Ok(Opened {
+            is_listed: true,
+            earlier_bytes: base.len,
+            base_bytes: base.len,
+            ..opened
         })
     }
 }

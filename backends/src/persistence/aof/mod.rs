@@ -31,6 +31,7 @@ use dovetail_seam::persistence::{
     Progress, Save, SaveKind, Settings, StoredFile, StoredFiles,
 };
 use open_aof::OpenAof;
+use std::path::Path;
 use std::task::Poll;
 
 /// The persistence modes `aof`, `hybrid` and `checkpoint`: they write an AOF, and snapshots on request.
@@ -171,6 +172,12 @@ impl AppendLog for Log {
             // Leave temporary files alone: a child of this process may be writing a snapshot.
             AofStart::Live => self.opener().start_live()?,
         };
+        self.open = Some(OpenAof::new(opened, &self.settings, offset));
+        Ok(())
+    }
+
+    fn begin_with_base(&mut self, offset: u64, snapshot: &Path) -> PersistResult<()> {
+        let opened = self.opener().start_with_base(snapshot)?;
         self.open = Some(OpenAof::new(opened, &self.settings, offset));
         Ok(())
     }

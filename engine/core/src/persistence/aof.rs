@@ -2,7 +2,9 @@
 //! CONFIG SET.
 
 use super::bgsave::{save_context, start_save};
-use super::state::AofMismatch;
+use super::received_snapshot::ReceivedSnapshot;
+use super::save::SaveContext;
+use super::state::{AofMismatch, MissingBase};
 use crate::NEVER;
 use crate::before_sleep::{Due, Trigger};
 use crate::ctx::ServerCtx;
@@ -125,42 +127,84 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
 }
 
 /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.
-pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
+///
+/// The `received` snapshot is its first base, so a restart has the new data from now on. A rewrite follows all the same, because
+/// that file need not have the configured format, and says nothing about this server's snapshot.
+pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>, received: Option<&ReceivedSnapshot>) {
     if !ctx.server.persistence.keeps_aof() {
         return;
     }
     let end = ctx.propagation.end_offset();
+    // Records that are still on their way to the AOF may belong to either dataset.
+    let is_flushed = ctx.propagation.start_offset() == end;
+    let base = received.filter(|file| is_flushed && file.sync().is_ok());
+    let base = base.map(ReceivedSnapshot::path);
+    ctx.propagation.force_select();
+
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
-    let restarted = persistence.restart_aof(context.now, end, context.config);
-    if let Err(error) = &restarted {
-        let line = format!("Can't begin a new AOF after a full resync: {error}");
-        context.host.log(log_event::AOF_SWITCH_FAILED, &line);
-    }
+    let restarted = persistence.restart_aof(context.now, end, base, context.config);
     persistence.schedule_rewrite();
 
-    if restarted.is_err() {
+    if let Err(error) = restarted {
+        let line = format!("Can't begin a new AOF after a full resync: {error}");
+        context.host.log(log_event::AOF_SWITCH_FAILED, &line);
         persistence.end_timeline(AofMismatch::Outdated);
         // The old AOF has the replaced dataset, so it must not get a position in the new stream.
         ctx.server.replication.stop_describing();
-    }
-}
-
-/// Begins a new AOF for a promoted server if the old one has data that a failed full resync has deleted. Otherwise a restart would
-/// load those, with the new writes on top.
-pub(crate) fn restart_aof_if_mixed(ctx: &mut ServerCtx<'_>) {
-    let persistence = &mut *ctx.server.persistence;
-    if persistence.aof_mismatch.is_none() || !persistence.keeps_aof() {
+    } else if persistence.adopt_received_base(&context) {
         return;
     }
 
-    // The records of an open transaction belong into the log in which it has begun.
-    let has_open_records = ctx.propagation.start_offset() < ctx.propagation.end_offset();
-    if has_open_records || persistence.is_loading() {
-        persistence.aof_mismatch = Some(AofMismatch::Outdated);
-        persistence.schedule_rewrite();
-    } else {
-        restart_aof(ctx);
+    let persistence = &mut *ctx.server.persistence;
+    persistence.missing_base = persistence.keeps_aof().then_some(MissingBase::OnReplica);
+    hold_replies_until_base(ctx);
+}
+
+impl PersistenceState {
+    /// Notes that the new AOF begins with the received snapshot, if it does. Returns whether it does.
+    fn adopt_received_base(&mut self, context: &SaveContext<'_>) -> bool {
+        // A mismatch would hide that the new AOF is complete.
+        let mismatch = self.aof_mismatch.take();
+        self.update_progress(context.now);
+        if self.progress.needs_base || !self.keeps_aof() {
+            self.aof_mismatch = mismatch;
+            return false;
+        }
+
+        self.checkpoint.on_base_installed(false);
+        self.release_obsolete_checkpoint(context.keyspace);
+        self.note_received_base(context);
+        true
+    }
+}
+
+/// Makes sure that a restart of a promoted server has the writes that it confirms from now on.
+pub(crate) fn prepare_aof_for_promotion(ctx: &mut ServerCtx<'_>) {
+    let persistence = &mut *ctx.server.persistence;
+    // The AOF may have data that a failed full resync has deleted. A restart would load those, with the new writes on top.
+    if persistence.aof_mismatch.is_some() && persistence.keeps_aof() {
+        // The records of an open transaction belong into the log in which it has begun.
+        let has_open_records = ctx.propagation.start_offset() < ctx.propagation.end_offset();
+        if has_open_records || persistence.is_loading() {
+            persistence.aof_mismatch = Some(AofMismatch::Outdated);
+            persistence.missing_base = Some(MissingBase::OnReplica);
+            persistence.schedule_rewrite();
+        } else {
+            restart_aof(ctx, None);
+        }
+    }
+    hold_replies_until_base(ctx);
+}
+
+/// Lets the replies to writes wait if this is a primary whose AOF lacks the data of a full resync. A linearizable shard has its
+/// own rule for that.
+fn hold_replies_until_base(ctx: &mut ServerCtx<'_>) {
+    let replication = &ctx.server.replication;
+    let confirms_alone = !replication.is_replica() && !replication.is_linearizable();
+    let missing_base = &mut ctx.server.persistence.missing_base;
+    if confirms_alone && *missing_base == Some(MissingBase::OnReplica) {
+        *missing_base = Some(MissingBase::AwaitedFrom(ctx.propagation.end_offset()));
     }
 }
 

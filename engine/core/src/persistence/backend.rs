@@ -16,7 +16,7 @@ use dovetail_seam::persistence::{
     AofFailure, AofStart, Format, PersistError, PersistResult, PersistenceEntry, Progress, Save,
     SharedDisk, StoredFiles,
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The backends among which `persistence-backend auto` chooses.
 const SNAPSHOTS_ONLY: &str = "rdb";
@@ -522,7 +522,8 @@ impl PersistenceState {
         }
     }
 
-    /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.
+    /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced. `base` is a synced
+    /// snapshot of the present dataset. Without one, the AOF needs a rewrite.
     ///
     /// # Errors
     /// When the new files cannot be created. The old AOF stays in use.
@@ -530,10 +531,21 @@ impl PersistenceState {
         &mut self,
         now: Now,
         offset: u64,
+        base: Option<&Path>,
         config: &Config,
     ) -> PersistResult<()> {
         let _obsolete = self.store.close(now);
-        let next = self.begin_live(now, offset, config)?;
+        let with_base = base.and_then(|base| {
+            let entry = selected(self.backends, config);
+            let mut next = Store::open(entry, &self.disk, config, self.pid);
+            next.log()?.begin_with_base(offset, base).ok()?;
+            Some(next)
+        });
+        let next = match with_base {
+            Some(next) => next,
+            None => self.begin_live(now, offset, config)?,
+        };
+
         let _obsolete = self.close_old(now);
         if next.name() != self.name() {
             self.backend.transition.get_or_insert_with(|| Transition {

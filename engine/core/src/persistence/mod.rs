@@ -9,6 +9,8 @@
 //! - A save never exhausts the memory. It is cancelled, and begins again (`give_way`).
 //! - While switching between two persistence backends that both have an AOF, the server writes both AOFs until the new
 //!   one is complete. A separate file records which AOF is complete.
+//! - After a full resync, the server confirms no write that a restart would lose: the received snapshot is the base of the new
+//!   AOF, or else replies wait for the rewrite (`aof::restart_aof`).
 //! - Closing the AOF cancels an unfinished hot backup.
 
 mod aof;
@@ -32,6 +34,7 @@ mod history;
 pub(crate) mod info;
 mod load;
 mod locks;
+mod received_snapshot;
 mod replay_cost;
 mod save;
 mod save_method;
@@ -48,7 +51,7 @@ mod transfer_file;
 mod write_dataset;
 
 pub(crate) use aof::{
-    apply_config, flush_aof, next_aof_flush, restart_aof, restart_aof_if_mixed,
+    apply_config, flush_aof, next_aof_flush, prepare_aof_for_promotion, restart_aof,
     run_scheduled_aof_switch,
 };
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
@@ -71,6 +74,7 @@ pub(crate) use load::reload::{Reload, request_reload};
 pub use load::snapshot::SnapshotCheck;
 pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
+pub(crate) use received_snapshot::ReceivedSnapshot;
 pub(crate) use save::{FinishedSave, report_listpack_form};
 pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use set_aside::{begin_set_aside, continue_set_aside, keep_room_for_aof};

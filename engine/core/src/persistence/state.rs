@@ -36,7 +36,7 @@ use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
     AofFailure, AofStart, FileRole, Fsync, PersistResult, PersistenceEntry, Progress, Save,
-    SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
+    SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -260,6 +260,16 @@ pub(crate) struct PersistenceState {
     pub(super) flushed_at: Option<u64>,
     /// Set while the AOF goes on with another dataset than the one in memory, which lasts until the next rewrite.
     pub(super) aof_mismatch: Option<AofMismatch>,
+    pub(super) missing_base: Option<MissingBase>,
+}
+
+/// A full resync has replaced the dataset, and the AOF gets the new one only with the next rewrite.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MissingBase {
+    /// The server is a replica, so its primary has the data too.
+    OnReplica,
+    /// The server has become a primary at this offset. Replies to later writes wait, unless the rewrite fails.
+    AwaitedFrom(u64),
 }
 
 /// Why the AOF has another dataset than the one in memory.
@@ -326,6 +336,7 @@ impl PersistenceState {
             history: None,
             flushed_at: None,
             aof_mismatch: None,
+            missing_base: None,
         })
     }
 
@@ -443,15 +454,6 @@ impl PersistenceState {
     #[inline]
     pub(crate) const fn restriction(&self) -> PersistenceRestriction {
         self.restriction
-    }
-
-    /// A temporary file name for a snapshot received from a primary.
-    #[must_use]
-    pub(crate) fn temporary(&self, now: Now, config: &Config) -> PathBuf {
-        let snapshot = config.persistence.dbfilename.to_text();
-        let stem = unfinished_stem(&snapshot);
-        let name = format!("temp-{stem}.{}.{}.rdb", now.unix_secs(), self.pid);
-        folder(config).join(name)
     }
 
     /// The stored files to load.
@@ -579,6 +581,11 @@ impl PersistenceState {
             self.advance_transition(now, &mut next);
         }
         next.needs_base |= self.has_outdated_aof();
+        if !next.needs_base || self.rewrites.failure.is_some() {
+            self.missing_base = None;
+        } else if let Some(MissingBase::AwaitedFrom(offset)) = self.missing_base {
+            next.released = next.released.min(offset);
+        }
 
         let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
         self.aof_health = match self.aof_health {

@@ -139,12 +139,18 @@ impl Replicator {
                 slot_states,
                 marker,
                 stream,
+                base,
             } => {
                 if let Some(quorum) = &mut server.replication.quorum {
                     quorum.replace_data(marker);
                 }
-                self.follower
-                    .end_loading_from_primary(server, db, &slot_states, *stream)
+                self.follower.end_loading_from_primary(
+                    server,
+                    db,
+                    &slot_states,
+                    *stream,
+                    base.as_ref(),
+                )
             }
             Loaded::BadSnapshot { why, keeps_dataset } => {
                 fail_loading_from_primary(server, &why, keeps_dataset)

@@ -22,7 +22,7 @@ use crate::client::{Clients, Conn, SessionFlags, WritePause, set_write_pause};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{AfterDemotion, after_demotion, flush_propagation, update_recording};
 use crate::expire::update_expiry;
-use crate::persistence::restart_aof_if_mixed;
+use crate::persistence::prepare_aof_for_promotion;
 use crate::server_state::ServerState;
 use dovetail_base::ids::PRIMARY;
 use dovetail_command::ctx::BlockedOn;
@@ -280,7 +280,7 @@ fn adapt_server(ctx: &mut ServerCtx<'_>, old_role: Role) {
         ctx.server.persistence.cancel_set_aside(ctx.config);
         close_primary_conn(ctx, old_upstream.conn);
         if !is_replica {
-            restart_aof_if_mixed(ctx);
+            prepare_aof_for_promotion(ctx);
         }
     }
     update_connections(ctx);

@@ -1,9 +1,10 @@
 //! The append-only file (AOF): an optional ability of a persistence backend.
 
-use super::{Backlog, History, HotBackup, PersistResult, StoredFile};
+use super::{Backlog, History, HotBackup, PersistError, PersistResult, StoredFile};
 use crate::disk::DiskError;
 use dovetail_base::{Micros, Now};
 use std::fmt;
+use std::path::Path;
 
 /// Stores each change to the dataset before its client gets the reply.
 ///
@@ -33,8 +34,8 @@ use std::fmt;
 ///
 /// A log for production should keep two more rules, as the built-in ones do:
 ///
-/// - *No waiting.* No call waits for the disk, except `close`, and `abort_save` for the removal of a name or for a pending
-///   `finish_save`. A job of the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
+/// - *No waiting.* No call waits for the disk, except those that begin or close the log, and `abort_save` for the removal of a name
+///   or for a pending `finish_save`. A job of the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
 ///   [`Fsync::Always`], because a job would delay their replies further, and when the disk is so slow that the memory would
 ///   fill up. A call may also give a job up to a millisecond to end.
 /// - *Recovery.* After a failed write, the batch is kept and written again later, before all newer ones. After a failed sync,
@@ -72,6 +73,15 @@ pub trait AppendLog {
     /// # Errors
     /// When the AOF cannot be opened. The stored files are still usable then.
     fn begin(&mut self, offset: u64, start: AofStart, empty_snapshot: &[u8]) -> PersistResult<()>;
+
+    /// Takes the place of [`Self::begin`] after a full resync. The synced RDB file `snapshot` in the data directory has the present
+    /// dataset, and replaces the stored files at once. The log may move or remove it.
+    ///
+    /// # Errors
+    /// When that is not possible. The engine then opens the backend again, for [`AofStart::Live`]. The default always fails.
+    fn begin_with_base(&mut self, _offset: u64, _snapshot: &Path) -> PersistResult<()> {
+        Err(PersistError::NoPersistence)
+    }
 
     /// Takes the records of an iteration, which end at offset `end`, and writes them: at once, or in the background
     /// while a sync or a save keeps the disk busy.

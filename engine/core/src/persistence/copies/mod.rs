@@ -5,8 +5,8 @@
 //! stops, it gives [`advice`].
 //!
 //! Invariants (decision 0007):
-//! - A start stops only if the files prove that the ignored copy has writes of its own, or was put there from outside. No times
-//!   are compared.
+//! - A start stops only if the files prove that the ignored copy has writes of its own, or was put there from outside. Which
+//!   file is newer proves nothing.
 //! - Without proof either way, the ignored copy gets a second name before anything can replace it, or the start fails.
 //!   The exception is the snapshot that Redis or Valkey leave beside their AOF: they would ignore it too.
 //! - The default AOF is complete before the server takes a write.
@@ -152,6 +152,12 @@ impl PersistenceState {
             Some(base) if !self.keeps_aof() => self.find_aof(base.changes, context),
             base => base,
         };
+    }
+
+    /// Notes that the AOF begins with the snapshot of a full resync.
+    pub(super) fn note_received_base(&mut self, context: &SaveContext<'_>) {
+        self.copies.aof = self.find_aof(Some(context.keyspace.change_count()), context);
+        self.record_save(SaveKind::Base, context);
     }
 
     fn find_aof(&mut self, changes: Option<u64>, context: &SaveContext<'_>) -> Option<KnownCopy> {

@@ -54,6 +54,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         slot_states: loading.slot_states,
         marker: loading.marker,
         stream: Box::new(loading.stream),
+        base: loading.base,
     })
 }
 

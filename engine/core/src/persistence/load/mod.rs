@@ -17,6 +17,7 @@ pub(super) mod source;
 mod spilling;
 
 use super::bgsave::save_context;
+use super::received_snapshot::ReceivedSnapshot;
 use super::seed::ReceivedSeed;
 use super::state::{LoadProgress, PersistenceState, snapshot_file};
 use crate::admin::InfoFields;
@@ -54,7 +55,7 @@ use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
 use spilling::Spilling;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// What commands can see of the running load, and of earlier ones.
 #[derive(Debug, Default)]
@@ -192,6 +193,8 @@ struct Loading {
     ahead: ReadAhead,
     /// Set while a checkpoint is loaded.
     checkpoint: Option<CheckpointLoad>,
+    /// The primary's snapshot, if the AOF needs it as its base.
+    base: Option<ReceivedSnapshot>,
 }
 
 impl Loading {
@@ -289,6 +292,8 @@ pub(crate) enum Loaded {
         marker: Option<Marker>,
         /// The part of the primary's backlog that the snapshot contains.
         stream: Box<StreamLoader>,
+        /// The snapshot, if it was kept for the AOF.
+        base: Option<ReceivedSnapshot>,
     },
     /// The snapshot of the primary cannot be loaded.
     BadSnapshot {
@@ -335,14 +340,15 @@ impl Loader {
     pub(crate) fn begin_loading_from_primary(
         &mut self,
         server: &mut ServerState,
-        path: &Path,
+        file: ReceivedSnapshot,
         len: u64,
     ) {
         cancel_obsolete_save(server);
-        let mut loading = self.replace_dataset(server, snapshot_file(path.to_path_buf(), len));
+        let part = snapshot_file(file.path().to_path_buf(), len);
+        let mut loading = self.replace_dataset(server, part);
         // If the file cannot be opened, loading the first slice tries again and reports the error.
         drop(open_part(server, &mut loading));
-        server.persistence.disk().borrow_mut().start_removal(path);
+        loading.base = ReceivedSnapshot::is_wanted_as_base(server).then_some(file);
         self.loading = Some(loading);
     }
 
@@ -394,6 +400,7 @@ impl Loader {
 
         let mut loading = self.replace_dataset(server, beside.file().clone());
         loading.reading = beside.reading;
+        loading.base = beside.base;
         self.loading = Some(loading);
     }
 
@@ -416,6 +423,10 @@ impl Loader {
             name: "the snapshot of MASTER".to_owned(),
             ..snapshot_file(PathBuf::new(), len)
         };
+        // The resync does not depend on this file. If the disk has a fault, the rewrite after the resync reports it.
+        let base = ReceivedSnapshot::is_wanted_as_base(server)
+            .then(|| ReceivedSnapshot::create(server).ok())
+            .flatten();
         self.loading = Some(Box::new(Loading {
             parts: vec![part],
             reading: Some(OpenPart::Snapshot(SnapshotPart::arriving(reader))),
@@ -423,6 +434,7 @@ impl Loader {
             functions: Some(server.scripts.functions.successor()),
             stream: StreamLoader::new(&server.replication),
             reason: LoadReason::ResyncBeside,
+            base,
             ..Loading::default()
         }));
         true
@@ -435,6 +447,9 @@ impl Loader {
         {
             part.add_bytes(piece);
             loading.needs_input = false;
+            let has_failed =
+                |file: &mut ReceivedSnapshot| file.append(piece, &mut || false).is_err();
+            loading.base.take_if(has_failed);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::outbound::{
     ConnectionEvent, Purpose, cause_text, connect_to_node, connect_to_server, replication_tls_name,
     send_bytes, server_login, set_reading,
 };
-use crate::persistence::{Loader, ReceivedSeed};
+use crate::persistence::{Loader, ReceivedSeed, ReceivedSnapshot};
 use crate::replication::Replication;
 use crate::replication::primary::catch_up::Goal;
 use crate::replication::primary::failover::{end_promotion, on_promotion_refused};
@@ -38,7 +38,6 @@ use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::outbound::Target;
 use dovetail_seam::poller::{Endpoint, Reading, SocketInfo};
 use dovetail_seam::replication::LINK_HOST;
-use std::path::PathBuf;
 
 /// While the primary's changes cannot be executed, at most this many bytes are buffered. Then reading stops.
 const PENDING_BYTES_MAX: usize = 16 << 20;
@@ -59,8 +58,8 @@ const ROOM_PERIOD: Micros = Micros::from_millis(100);
 pub(in crate::replication) struct Follower {
     /// Which of the primary's changes are in this replica's AOF.
     pub(in crate::replication) logged: LoggedOffsets,
-    /// The path and length of the primary's snapshot, once it is received completely and until loading opens it.
-    pub(in crate::replication) received_file: Option<(PathBuf, u64)>,
+    /// The primary's snapshot and its length, once it is received completely and until loading opens it.
+    pub(in crate::replication) received_file: Option<(ReceivedSnapshot, u64)>,
     /// The same for a seed.
     pub(in crate::replication) received_seed: Option<ReceivedSeed>,
     /// Set from the beginning of a snapshot until the old dataset is deleted for it, under `repl-diskless-load flushdb`.

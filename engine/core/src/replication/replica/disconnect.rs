@@ -92,8 +92,8 @@ pub(in crate::replication) fn on_primary_lost(server: &mut ServerState, lost: &P
     on_failover_target_lost(server);
 }
 
-/// Closes the connection to a former primary, and removes a half-received snapshot. Returns the transfer that has ended, if
-/// there was one.
+/// Closes the connection to a former primary. Returns the transfer that has ended, if there was one. Dropping that removes a
+/// half-received snapshot.
 pub(in crate::replication) fn close_primary_conn(
     ctx: &mut ServerCtx<'_>,
     left: PrimaryConn,
@@ -105,16 +105,10 @@ pub(in crate::replication) fn close_primary_conn(
             .outbound
             .close(ticket, Close::Now, &mut server.out.actions);
     }
-    let PrimaryConn::Receiving(_, receiving) = left else {
-        return None;
-    };
-
-    if let Some(file) = &receiving.file {
-        let disk = server.persistence.disk();
-        disk.borrow_mut().close(file.id);
-        disk.borrow_mut().start_removal(&file.path);
+    match left {
+        PrimaryConn::Receiving(_, receiving) => Some(*receiving),
+        _ => None,
     }
-    Some(*receiving)
 }
 
 /// Closes the connection to the primary. The server then connects again.

@@ -3,6 +3,7 @@
 use super::handshake::{Handshake, OfferReply};
 use super::received_stream::Stream;
 use super::snapshot_framing::SnapshotReceiver;
+use crate::persistence::ReceivedSnapshot;
 use crate::replication::primary::failover::Promotion;
 use crate::replication::quorum::repair::Repair;
 use crate::replication::roles::{Purpose, Relation};
@@ -12,10 +13,8 @@ use crate::replication::trust::{DataLoss, DataLossPolicy, DatasetSummary};
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;
 use dovetail_dataset::rdb::PushReader;
-use dovetail_seam::disk::FileId;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::replication::LINK_HOST;
-use std::path::PathBuf;
 
 /// A snapshot that is being received.
 #[derive(Debug)]
@@ -34,10 +33,7 @@ pub(crate) struct Receiving {
 /// The temporary file for a snapshot from the primary. It is loaded once it is complete.
 #[derive(Debug)]
 pub(crate) struct ReceivedFile {
-    /// The file.
-    pub(in crate::replication) id: FileId,
-    /// The path of the file.
-    pub(in crate::replication) path: PathBuf,
+    pub(in crate::replication) snapshot: ReceivedSnapshot,
     /// Parses the snapshot while it arrives, so that the old dataset is discarded only if the new one can be loaded.
     pub(in crate::replication) check: PushReader,
     /// The number of keys that `check` has found.

@@ -3,6 +3,7 @@
 //! Shape: the old dataset is kept until the snapshot was received without an error, and was found to be readable. The snapshot
 //! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
 //! `repl-diskless-load swapdb` keeps it in service. Only `repl-diskless-load flushdb` deletes it earlier ([`flushes_first`]).
+//! A replica with an AOF writes the file in any case, because it becomes the base of the new AOF.
 //! While loading, the replica reads no changes: the primary buffers them.
 
 use super::connection::{Follower, begin_streaming};
@@ -14,7 +15,9 @@ use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use crate::cluster::{SlotStates, follow_snapshot};
 use crate::dispatch::update_recording;
 use crate::outbound::set_reading;
-use crate::persistence::{Loader, check_snapshot, receiving_options, restart_aof};
+use crate::persistence::{
+    Loader, ReceivedSnapshot, check_snapshot, receiving_options, restart_aof,
+};
 use crate::replication::Ancestors;
 use crate::replication::seeding::{load_seed, unpack_seed};
 use crate::replication::stream::aof_stream::StreamLoader;
@@ -26,11 +29,9 @@ use dovetail_base::ids::PRIMARY;
 use dovetail_config::DisklessLoad;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
-use dovetail_seam::disk::{Access, DiskError, FileId, Open};
-use dovetail_seam::error::ErrorKind;
+use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::{Claim, Headroom};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::SharedDisk;
 use dovetail_seam::poller::Reading;
 
 /// The log lines for when the old data are deleted, when a snapshot begins to load, and when it cannot be loaded.
@@ -96,7 +97,6 @@ impl Follower {
             return Ok(());
         };
 
-        let disk = server.persistence.disk();
         let Receiving { receiver, file, .. } = &mut **receiving;
         let missing_bytes = receiver.total().map(|total| total - receiver.received);
         let mut write = |part: &[u8]| {
@@ -105,7 +105,7 @@ impl Follower {
                 return Ok(());
             };
             file.check.push(Bytes::copy_from_slice(part));
-            write_all(&disk, file.id, part, &mut || {
+            file.snapshot.append(part, &mut || {
                 let host = &mut *server.host;
                 (server.persistence).make_room_for_sync(missing_bytes, &server.config, host)
             })
@@ -164,12 +164,11 @@ impl Follower {
         let Some(receiving) = end_transfer(server) else {
             return;
         };
-        let Some(ReceivedFile { id, path, .. }) = receiving.file else {
+        let Some(ReceivedFile { snapshot, .. }) = receiving.file else {
             loader.add_bytes(&[]);
             return;
         };
-        server.persistence.disk().borrow_mut().close(id);
-        self.received_file = Some((path, receiving.receiver.received));
+        self.received_file = Some((snapshot, receiving.receiver.received));
     }
 
     /// Stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. Otherwise the rest of the
@@ -206,19 +205,18 @@ impl Follower {
         if std::mem::take(&mut self.must_flush) {
             self.flush_before_loading(server, loader);
         }
-        let Some((path, len)) = self.received_file.take() else {
+        let Some((file, len)) = self.received_file.take() else {
             return;
         };
 
         let Some(&PrimaryConn::Loading(_, position)) = server.replication.primary_conn() else {
             // The connection was lost. Discard the file: the next connection continues from the old dataset.
-            server.persistence.disk().borrow_mut().start_removal(&path);
             return;
         };
 
         server.host.log(log_event::PRIMARY_SNAPSHOT, FLUSHING);
         server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
-        loader.begin_loading_from_primary(server, &path, len);
+        loader.begin_loading_from_primary(server, file, len);
         // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
         self.adopt_position(server, position);
     }
@@ -272,12 +270,14 @@ impl Follower {
 
     /// Finishes loading the primary's snapshot. `slot_states` are the migrating slots that it lists. The changes that
     /// follow it begin in database `db`. `stream` has the part of the primary's backlog that the snapshot contains.
+    /// `base` is the snapshot's file, if the AOF needs it.
     pub(in crate::replication) fn end_loading_from_primary(
         &mut self,
         server: &mut ServerState,
         db: DbIndex,
         slot_states: &SlotStates,
         stream: StreamLoader,
+        base: Option<&ReceivedSnapshot>,
     ) {
         server.replication.db = db;
         server.replication.set_lacks_data(false);
@@ -303,7 +303,7 @@ impl Follower {
         }
         follow_snapshot(server, slot_states);
         update_recording(&mut server.ctx());
-        restart_aof(&mut server.ctx());
+        restart_aof(&mut server.ctx(), base);
         server.persistence.note_full_resync();
         // Any earlier, the old AOF would pass for a copy of the snapshot on disk.
         self.send_ack(server, offset);
@@ -362,14 +362,9 @@ fn create_file(server: &mut ServerState, len: Option<u64>) -> Result<ReceivedFil
 
     let persistence = &mut server.persistence;
     persistence.make_room_for_sync(len, &server.config, &mut *server.host);
-    let path = persistence.temporary(server.now, &server.config);
-    let id = persistence
-        .disk()
-        .borrow_mut()
-        .open_with(&path, Open::Create, Access::Private);
+    let snapshot = ReceivedSnapshot::create(server);
     Ok(ReceivedFile {
-        id: id.map_err(|error| cannot_write(server, &error))?,
-        path,
+        snapshot: snapshot.map_err(|error| cannot_write(server, &error))?,
         check,
         keys: 0,
     })
@@ -392,25 +387,6 @@ pub(in crate::replication) fn fail_loading_from_primary(
         }
     };
     on_primary_lost(server, &lost);
-}
-
-/// Appends `part` to the file. If the disk is full, it goes on as long as `make_room` returns true.
-fn write_all(
-    disk: &SharedDisk,
-    file: FileId,
-    mut part: &[u8],
-    make_room: &mut dyn FnMut() -> bool,
-) -> Result<(), DiskError> {
-    while !part.is_empty() {
-        let written = disk.borrow_mut().write(file, part);
-        let taken = match written {
-            Err(error) if error.kind() == ErrorKind::NoSpace && make_room() => continue,
-            written => written?,
-        };
-        debug_assert!(taken > 0, "the disk takes nothing: this loop would not end");
-        part = &part[taken..];
-    }
-    Ok(())
 }
 
 /// Handles a failure to store the snapshot, and returns why the connection ends.
