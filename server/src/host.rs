@@ -477,6 +477,10 @@ impl ForkHost for ServerHost {
         self.child.kill();
     }
 
+    fn release_child(&mut self) -> bool {
+        self.child.release()
+    }
+
     fn fork_debug_child(&mut self, client: ConnId) -> Result<DebugFork, HostError> {
         let children = &mut self.debug_children;
         let forked = self.log.with_file(|file| children.start(client, file))?;

@@ -57,6 +57,7 @@ impl Guard {
 
             let mut watch = shared.lock();
             if *watch == Watch::MayKill && process::kill(pid).is_ok() {
+                process::release_memory_of(pid);
                 *watch = Watch::HasKilled(headroom);
             }
         };

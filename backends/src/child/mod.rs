@@ -100,6 +100,8 @@ impl Child {
     /// process has much memory: it may fork.
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>, disk: ChosenDisk) -> Self {
+        // The answer is remembered, and takes a fork under a system call filter.
+        process::may_release_memory();
         Self {
             running: None,
             wake: Some(wake),
@@ -242,6 +244,19 @@ impl Child {
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
         self.running.as_ref().is_some_and(|child| child.pid == pid)
+    }
+
+    /// See [`dovetail_seam::host::ForkHost::release_child`].
+    pub fn release(&mut self) -> bool {
+        if let Some(running) = self.running.as_mut().filter(|it| it.exit.is_none())
+            && process::kill(running.pid).is_ok()
+            && process::release_memory_of(running.pid)
+        {
+            (running.guard, running.output) = (None, None);
+            return false;
+        }
+        self.kill();
+        true
     }
 
     /// Kills the child, if one is running, and waits for its end.
@@ -534,6 +549,20 @@ mod tests {
         child.start(&mut |_, _| Ok(()), Output::None).unwrap();
         child.kill();
         assert_eq!(child.poll_status(), (ChildProgress::default(), None));
+    }
+
+    #[test]
+    fn released_child_makes_room_for_the_next_one() {
+        let mut child = Child::default();
+        let job = &mut |_: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
+            reporter.pause(600_000_000);
+            Ok(())
+        };
+        child.start(job, Output::Piped).unwrap();
+        if !child.release() {
+            assert_ne!(end_of(&mut child).1, ChildEnd::Done);
+        }
+        child.start(&mut |_, _| Ok(()), Output::None).unwrap();
     }
 
     #[test]

@@ -6,8 +6,8 @@ pub use super::os::process::{disable_transparent_huge_pages, set_timer_slack};
 
 pub(crate) use super::os::fd::grow_pipe;
 pub(crate) use super::os::process::{
-    end_with_parent, is_running, may_change_priority, outlive_parent, private_dirty_bytes,
-    set_patient,
+    end_with_parent, is_running, may_change_priority, may_release_memory, outlive_parent,
+    private_dirty_bytes, release_memory_of, set_patient,
 };
 
 use super::{checked, failed, last_error, native, os};
@@ -293,7 +293,7 @@ pub fn lead_group() -> Result<(), SystemError> {
     process::setpgid(None, None).map_err(failed("setpgid"))
 }
 
-fn to_pid(pid: u32) -> Pid {
+pub(super) fn to_pid(pid: u32) -> Pid {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     pid.expect("a process id is positive, and has 22 bits")
 }

@@ -1,14 +1,15 @@
 //! Scheduling, memory and the lifetime of processes.
 
 use crate::sys::failed;
-use crate::sys::process::{Exit, Forked, exit_now, fork, wait_for};
+use crate::sys::process::{Exit, Forked, exit_now, fork, to_pid, wait_for};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use rustix::io::retry_on_intr;
-use rustix::process::{self, DumpableBehavior, Signal};
+use rustix::process::{self, DumpableBehavior, PidfdFlags, Signal};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::thread::{self, CpuSet};
 use std::num::NonZeroU64;
+use std::os::fd::AsRawFd as _;
 use std::ptr::NonNull;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -117,6 +118,27 @@ fn survives_change_of_priority() -> bool {
         let _ignored = process::setpriority_process(None, 1);
         change_patience(true);
     })
+}
+
+/// Takes the memory of the killed process `pid` at once, even if a stalled disk keeps it from ending. Returns whether that has
+/// worked, which needs Linux 5.15.
+pub(crate) fn release_memory_of(pid: u32) -> bool {
+    may_release_memory() && process_mrelease(pid)
+}
+
+/// Like [`may_change_priority`], for the calls of [`release_memory_of`].
+pub(crate) fn may_release_memory() -> bool {
+    static ANSWER: OnceLock<bool> = OnceLock::new();
+    // The kernel refuses it for a process that has not been killed.
+    *ANSWER.get_or_init(|| survives(|| _ = process_mrelease(std::process::id())))
+}
+
+fn process_mrelease(pid: u32) -> bool {
+    let Ok(pidfd) = process::pidfd_open(to_pid(pid), PidfdFlags::empty()) else {
+        return false;
+    };
+    // SAFETY: takes no pointers.
+    unsafe { libc::syscall(libc::SYS_process_mrelease, pidfd.as_raw_fd(), 0) == 0 }
 }
 
 /// Whether this process can make `calls` without being killed by a system call filter. If it has a filter, a child tries them.

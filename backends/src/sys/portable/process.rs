@@ -80,6 +80,16 @@ pub(crate) fn may_change_priority() -> bool {
     true
 }
 
+/// False: a killed process keeps its memory until it ends.
+pub(crate) fn release_memory_of(_pid: u32) -> bool {
+    false
+}
+
+/// See [`release_memory_of`].
+pub(crate) fn may_release_memory() -> bool {
+    false
+}
+
 /// Does nothing: the range keeps its normal pages.
 pub(crate) fn request_huge_pages(_at: NonNull<u8>, _bytes: usize) {}
 

@@ -7,7 +7,7 @@
 //! | between turns, and before each write of a client, a script, a transaction or a primary | [`watch_save`] | the same |
 //! | inside one command, and in expiry or eviction | the host (`ForkHost::watch_child`) | the encoder stops at its ceiling |
 //!
-//! A cancelled save still counts as running, and has not failed. It begins again at the end of the iteration, and
+//! A cancelled save still counts as running, and has not failed. It begins again between iterations, once its disk has answered, and
 //! `save_method` then prefers the other method.
 //! Invariant: a save ends under any load. After two cancellations, all writers wait for it, so it has next to nothing to copy.
 
@@ -32,6 +32,8 @@ pub(super) enum Standing {
     Watched,
     /// It has given way too often, so writers wait until it has ended.
     HoldsWriters,
+    /// It has given way, but its child has not ended yet, perhaps because the disk stalls.
+    Ending,
     /// It has given way, and waits to begin again.
     Cancelled,
 }
@@ -158,7 +160,8 @@ impl PersistenceState {
     #[inline(never)]
     fn shortage(&self, keyspace: &Keyspace, host: &mut dyn Host) -> Option<Headroom> {
         let running = self.running.as_ref()?;
-        if running.standing == Standing::Cancelled || running.written_at.is_some() {
+        let has_given_way = matches!(running.standing, Standing::Ending | Standing::Cancelled);
+        if has_given_way || running.written_at.is_some() {
             return None;
         }
 
@@ -192,7 +195,9 @@ impl PersistenceState {
         running.standing = Standing::Cancelled;
         let (method, cause) = match &mut running.by {
             SavedBy::Child(_) => {
-                host.kill_child();
+                if !host.release_child() {
+                    running.standing = Standing::Ending;
+                }
                 keyspace.set_forked(false);
                 (Method::Child, "the copy-on-write of its child process")
             }
@@ -206,7 +211,7 @@ impl PersistenceState {
 
         let meanwhile = match self.cancellations.next_standing(now) {
             Standing::HoldsWriters => ", and all writes wait until it has ended",
-            Standing::Watched | Standing::Cancelled => "",
+            Standing::Watched | Standing::Ending | Standing::Cancelled => "",
         };
         let line = format!(
             "Cancelling the save before {cause} can exhaust the memory ({figures}). It begins again{meanwhile}. More memory \

@@ -356,6 +356,10 @@ impl PersistenceState {
             };
             running.facts = facts;
             let end = end?;
+            if running.standing == Standing::Ending {
+                running.standing = Standing::Cancelled;
+                return None;
+            }
             if let ChildEnd::OutOfMemory(headroom) = end
                 && running.standing == Standing::Watched
             {

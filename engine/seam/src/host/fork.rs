@@ -231,6 +231,12 @@ pub trait ForkHost {
     fn watch_child(&mut self) {}
     /// Kills the child, if there is one, and waits until it has ended.
     fn kill_child(&mut self) {}
+    /// Kills the child, if there is one, and waits only until its memory is free: a stalled disk can keep it from ending.
+    /// Returns whether it has ended. If not, [`Self::poll_child`] reports when it has.
+    fn release_child(&mut self) -> bool {
+        self.kill_child();
+        true
+    }
     /// Forks a debug child: a process in which `client` debugs a script without changing the server. There can be
     /// several debug children.
     ///
