@@ -11,6 +11,8 @@ use dovetail_seam::value_type::Position;
 pub enum PartStart {
     /// At this byte of a string, node of a list, bucket of a hash or a set, or member of a sorted set.
     Element(usize),
+    /// Only in the RDB encoding: in this bucket of a hash or a set, after so many of its elements.
+    InBucket(usize, usize),
     /// In a value with cold pages: at this position of a hash or a set. In commands also at this
     /// node of a list, or after this many members of a sorted set.
     Page(u64),
@@ -50,20 +52,30 @@ impl PartStart {
     pub(crate) fn element(self) -> usize {
         match self {
             Self::Element(number) => number,
-            Self::Page(_) | Self::Index(_) | Self::Stream(_) | Self::Module(_) => {
+            Self::InBucket(..)
+            | Self::Page(_)
+            | Self::Index(_)
+            | Self::Stream(_)
+            | Self::Module(_) => {
                 debug_assert!(false, "{self:?} is no index");
                 0
             }
         }
     }
 
+    /// This position as a bucket of a hash or a set, and the number of its elements that are written.
+    pub(crate) fn in_table(self) -> (usize, usize) {
+        match self {
+            Self::InBucket(bucket, written) => (bucket, written),
+            _ => (self.element(), 0),
+        }
+    }
+
     /// Converts this position to a position in a stream. `Element` becomes the beginning of the stream.
     pub(crate) const fn in_stream(self) -> StreamPart {
         match self {
-            Self::Element(_) | Self::Page(_) | Self::Index(_) | Self::Module(_) => {
-                StreamPart::Entries(StreamId::MIN)
-            }
             Self::Stream(position) => position,
+            _ => StreamPart::Entries(StreamId::MIN),
         }
     }
 
@@ -78,8 +90,8 @@ impl PartStart {
     /// This position as a position in a module value. `Element` means the beginning of the value.
     pub(crate) const fn in_module(self) -> Position {
         match self {
-            Self::Element(_) | Self::Page(_) | Self::Index(_) | Self::Stream(_) => Position::START,
             Self::Module(position) => position,
+            _ => Position::START,
         }
     }
 }

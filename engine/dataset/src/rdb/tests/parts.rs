@@ -128,6 +128,28 @@ fn a_file_is_the_same_if_long_values_are_written_in_parts() {
     }
 }
 
+#[test]
+fn a_part_has_one_long_element_however_many_share_its_bucket() {
+    const MEMBERS: u8 = 7;
+    let members = (0..MEMBERS).map(|byte| vec![b'a' + byte; 100_000]);
+    let mut store = new_store();
+    put(
+        &mut store,
+        b"set",
+        &Content::Set(members.collect()),
+        &limits(),
+    );
+    let entry = store.sample(0).unwrap();
+
+    let mut partial = PartialDump::new(Compression::Off, crate::rdb::Target::DEFAULT);
+    let mut parts = 1;
+    while !partial.advance(entry) {
+        parts += 1;
+    }
+    assert!(parts >= MEMBERS, "{parts} parts");
+    assert!(partial.finish().concat() == dump(entry, Compression::Off));
+}
+
 /// Elements that expire while a value is written stay in it: the first part has said how many there are.
 #[test]
 fn a_payload_in_parts_is_the_same_although_time_passes() {

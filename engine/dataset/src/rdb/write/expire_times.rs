@@ -1,7 +1,7 @@
 //! Writes hashes and sets whose elements have TTLs, in the forms of Redis and of Valkey.
 
 use super::Encoder;
-use super::parts::{PART_BUCKETS, PART_BYTES};
+use super::parts::PART_BYTES;
 use crate::keyspace::cold::paged_value;
 use crate::rdb::{Format, value_types};
 use crate::value::expiring::{buckets_of, each_in_bucket, is_listpack, len_and_earliest};
@@ -47,16 +47,14 @@ impl Encoder<'_> {
         from: PartStart,
     ) -> Option<PartStart> {
         let Some(Value::Hash(table) | Value::Set(table)) = paged_value(entry) else {
-            let next = self.elements_part(entry, from.element());
-            return next.map(PartStart::Element);
+            return self.elements_part(entry, from);
         };
         if let PartStart::Page(position) = from {
             let next = self.expiring_pages(entry, table, position);
             return next.map(PartStart::Page);
         }
 
-        let next = self.elements_part(entry, from.element());
-        Some(next.map_or(PartStart::Page(0), PartStart::Element))
+        self.elements_part(entry, from).or(Some(PartStart::Page(0)))
     }
 
     /// Writes about [`PART_BYTES`] of the cold pages of `table`, which is the value of `entry`. Returns the position of
@@ -89,12 +87,11 @@ impl Encoder<'_> {
         Some(position)
     }
 
-    /// Writes about [`PART_BYTES`] of the elements in memory, starting at bucket `from`. Returns the next bucket; `None`
-    /// at the end.
-    fn elements_part(&mut self, entry: EntryRef<'_, Value>, from: usize) -> Option<usize> {
+    /// Writes about [`PART_BYTES`] of the elements in memory. Returns where the next part begins; `None` at the end.
+    fn elements_part(&mut self, entry: EntryRef<'_, Value>, from: PartStart) -> Option<PartStart> {
         let (len, earliest) = self.summary(entry);
         debug_assert!(len > 0, "a reader skips an empty collection");
-        if from == 0 {
+        if from == PartStart::BEGINNING {
             if let Some(earliest) = earliest
                 && self.format != Format::Valkey9
             {
@@ -108,23 +105,13 @@ impl Encoder<'_> {
         }
 
         let is_hash = kind_of(entry) == Kind::Hash;
-        let until = self.written() + PART_BYTES;
-        let buckets = buckets_of(entry);
-        // The buckets of cold pages are empty, and there may be millions.
-        let end = buckets.min(from + PART_BUCKETS);
-        let mut next = from;
-        while next < end && self.written() < until {
-            each_in_bucket(
-                entry,
-                next,
-                self.hidden_until,
-                |element, value, expire_time| {
-                    self.element(earliest, element, is_hash.then_some(value), expire_time);
-                },
-            );
-            next += 1;
-        }
-        (next < buckets).then_some(next)
+        self.buckets_part(buckets_of(entry), from, |out, bucket, visit| {
+            each_in_bucket(entry, bucket, out.hidden_until, |element, value, at| {
+                if visit.admits(out.written()) {
+                    out.element(earliest, element, is_hash.then_some(value), at);
+                }
+            });
+        })
     }
 
     /// Writes a field and its value, or a member, with its expire time (0 for none). `earliest`: the earliest expire

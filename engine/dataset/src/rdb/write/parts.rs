@@ -9,6 +9,7 @@ use crate::rdb::values::{NODE_LISTPACK, NODE_PLAIN};
 use crate::value::expiring::{Expired, is_expiring_tag};
 use crate::value::list::StoredNode;
 use crate::value::module::with_value;
+use crate::value::table::Table;
 use crate::value::write_position::PartStart;
 use crate::value::{TAG_MODULE, Value};
 use dovetail_memory::listpack::FILE_EXTRA_BYTES;
@@ -19,9 +20,28 @@ use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
 /// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
 /// A part of a hash or a set has at most this many buckets.
-pub(super) const PART_BUCKETS: usize = 1 << 16;
+const PART_BUCKETS: usize = 1 << 16;
 /// The number of bytes of a long string that are written in one step.
 const STRING_PART_BYTES: usize = 256 << 10;
+
+/// Selects the elements of one bucket that belong to the current part. A whole bucket of long elements could take many megabytes.
+pub(super) struct BucketVisit {
+    seen: usize,
+    /// Includes the elements of earlier parts.
+    written: usize,
+    /// The length of the output at which the part is full.
+    until: u64,
+}
+
+impl BucketVisit {
+    /// Whether the next element is to be written, now that the output has `bytes`.
+    pub(super) fn admits(&mut self, bytes: u64) -> bool {
+        let is_admitted = self.seen == self.written && bytes < self.until;
+        self.seen += 1;
+        self.written += usize::from(is_admitted);
+        is_admitted
+    }
+}
 
 impl Encoder<'_> {
     /// Writes the part of a DUMP payload that begins at `from`, without version and checksum. Returns where the next
@@ -115,9 +135,9 @@ impl Encoder<'_> {
                         .map(PartStart::Page);
                 }
                 // A table's elements in memory come first, and then its cold pages.
-                (Value::Hash(_) | Value::Set(_), _) => {
-                    let next = self.object_part(value, from.element());
-                    return Some(next.map_or(PartStart::Page(0), PartStart::Element));
+                (Value::Hash(table) | Value::Set(table), _) => {
+                    let next = self.table_part(table, matches!(value, Value::Hash(_)), from);
+                    return next.or(Some(PartStart::Page(0)));
                 }
                 (Value::Zset(zset), _) => {
                     return self
@@ -137,6 +157,8 @@ impl Encoder<'_> {
         }
 
         match value {
+            Value::Hash(table) => self.table_part(table, true, from),
+            Value::Set(table) => self.table_part(table, false, from),
             Value::Stream(stream) => self
                 .stream_part(stream, from.in_stream(), entry.now_ms())
                 .map(PartStart::Stream),
@@ -149,7 +171,56 @@ impl Encoder<'_> {
         }
     }
 
-    /// Writes about [`PART_BYTES`] of a value, starting at index `from`, which counts bytes, nodes, buckets or
+    /// Writes about [`PART_BYTES`] of the elements that a hash or a set has in memory.
+    fn table_part(
+        &mut self,
+        table: &Table,
+        has_values: bool,
+        from: PartStart,
+    ) -> Option<PartStart> {
+        if from == PartStart::BEGINNING {
+            self.length_if_first(0, table.len());
+        }
+        self.buckets_part(table.buckets(), from, |out, bucket, visit| {
+            for (field, value) in table.hot_part(bucket..bucket + 1) {
+                if visit.admits(out.written()) {
+                    out.text(field);
+                    if has_values {
+                        out.text(value);
+                    }
+                }
+            }
+        })
+    }
+
+    /// Writes about [`PART_BYTES`] of a table with so many `buckets`. Returns where the next part begins; `None` at the end.
+    pub(super) fn buckets_part(
+        &mut self,
+        buckets: usize,
+        from: PartStart,
+        mut write_bucket: impl FnMut(&mut Self, usize, &mut BucketVisit),
+    ) -> Option<PartStart> {
+        let until = self.written() + PART_BYTES;
+        let (mut bucket, mut written) = from.in_table();
+        // The buckets of cold pages are empty, and there may be millions.
+        let end = buckets.min(bucket + PART_BUCKETS);
+
+        while bucket < end && self.written() < until {
+            let mut visit = BucketVisit {
+                seen: 0,
+                written,
+                until,
+            };
+            write_bucket(self, bucket, &mut visit);
+            if visit.written < visit.seen {
+                return Some(PartStart::InBucket(bucket, visit.written));
+            }
+            (bucket, written) = (bucket + 1, 0);
+        }
+        (bucket < buckets).then_some(PartStart::Element(bucket))
+    }
+
+    /// Writes about [`PART_BYTES`] of a value, starting at index `from`, which counts bytes, nodes or
     /// members. Returns the next index; `None` at the end.
     fn object_part(&mut self, value: &Value, from: usize) -> Option<usize> {
         let until = self.written() + PART_BYTES;
@@ -157,7 +228,11 @@ impl Encoder<'_> {
         let end = match value {
             Value::String(bytes) => return self.string_part(bytes, from),
             Value::PagedString(text) => return self.paged_string_part(text, from),
-            Value::Stream(_) | Value::Array(_) | Value::Module(_) => {
+            Value::Hash(_)
+            | Value::Set(_)
+            | Value::Stream(_)
+            | Value::Array(_)
+            | Value::Module(_) => {
                 unreachable!("they write their parts")
             }
             Value::List(list) => {
@@ -170,22 +245,6 @@ impl Encoder<'_> {
                     next += 1;
                 }
                 list.nodes()
-            }
-            Value::Hash(table) | Value::Set(table) => {
-                self.length_if_first(from, table.len());
-                let has_values = matches!(value, Value::Hash(_));
-                // The buckets of cold pages are empty, and there may be millions.
-                let end = table.buckets().min(from + PART_BUCKETS);
-                while next < end && self.written() < until {
-                    for (field, value) in table.hot_part(next..next + 1) {
-                        self.text(field);
-                        if has_values {
-                            self.text(value);
-                        }
-                    }
-                    next += 1;
-                }
-                table.buckets()
             }
             Value::Zset(zset) => {
                 self.length_if_first(from, zset.len());
