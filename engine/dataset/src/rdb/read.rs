@@ -323,6 +323,11 @@ impl<S: Source> Reader<S> {
         self
     }
 
+    /// Tells this reader how many bytes of memory are left. If they are few, it builds large collections in a slower way that needs less.
+    pub const fn set_spare_memory(&mut self, bytes: u64) {
+        self.decoder.context.spare_memory = bytes;
+    }
+
     /// Lets this reader accept a checkpoint. The caller must then handle its auxiliary fields, which have the cold keys.
     #[must_use]
     pub const fn accepting_checkpoint(mut self) -> Self {

@@ -81,6 +81,8 @@ pub(super) struct DecodeContext {
     pub(super) templates: Templates,
     /// Takes the pages of a collection that would not fit into memory.
     pub(super) tier: Option<Rc<Tier>>,
+    /// The bytes of memory that are left, as far as the caller has said.
+    pub(super) spare_memory: u64,
 }
 
 impl DecodeContext {
@@ -91,6 +93,7 @@ impl DecodeContext {
             dialect,
             templates: Templates::default(),
             tier: None,
+            spare_memory: u64::MAX,
         }
     }
 }

@@ -22,7 +22,7 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_lua::{ApiSettings, Functions, Loader, Scripts};
 use dovetail_quorum::Marker;
-use dovetail_seam::host::Host;
+use dovetail_seam::host::{Claim, Headroom, Host};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::FileRole;
 
@@ -107,6 +107,12 @@ pub(super) fn load_keys(
     part: &mut SnapshotPart,
     budget: u64,
 ) -> LoadResult<bool> {
+    if let SnapshotReader::File(reader) = &mut part.reader
+        && let Some(headroom) = Headroom::measure(&mut *server.host)
+    {
+        reader.set_spare_memory(headroom.spare(Claim::LargeRequest));
+    }
+
     let file = loading.file().clone();
     let mut offset = 0;
     let until = part.offset().saturating_add(budget);

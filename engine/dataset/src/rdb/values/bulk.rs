@@ -1,7 +1,7 @@
 //! Reads a large set, hash or sorted set in bulk: it first collects the elements, and then builds the value in steps.
 //!
-//! The value is built before its last element if it must be paged out, seems to have a duplicate, or is a sorted set that is not
-//! in the usual order. The remaining elements are then inserted one by one.
+//! The value is built before its last element if it must be paged out, memory is short, it seems to have a duplicate, or it is a
+//! sorted set that is not in the usual order. The remaining elements are then inserted one by one.
 
 use super::{DecodeContext, PartialValue, Parts, read_score, with_copied_string};
 use crate::rdb::error::StepResult;
@@ -66,7 +66,9 @@ impl Bulk {
     /// Whether the value should be built now, even if more elements follow.
     fn is_full(&self, context: &DecodeContext) -> bool {
         let run_bytes = context.tier.as_ref().and_then(|tier| tier.run_bytes());
-        let bytes_max = run_bytes.unwrap_or(usize::MAX);
+        // Collected elements take about a quarter more than the value, and building needs some room too.
+        let spare = usize::try_from(context.spare_memory).unwrap_or(usize::MAX);
+        let bytes_max = run_bytes.unwrap_or(usize::MAX).min(spare);
         match self {
             Self::Set(table) | Self::Hash(table) => {
                 table.memory() > bytes_max || table.has_repeated_hash()
