@@ -366,6 +366,25 @@ fn a_hard_limit_refuses_only_writes_that_add_data() {
 }
 
 #[test]
+fn a_hard_limit_refuses_a_short_request_that_takes_too_much_memory() {
+    for request in [
+        "COPY jobs copy",
+        "SORT jobs ALPHA STORE sorted",
+        "SETRANGE bits 6000000 x",
+    ] {
+        let mut rig = Rig::in_container();
+        rig.push_jobs("jobs", 120);
+        rig.server.process.set_used_memory(154 * MB);
+        rig.server.process.set_unused_memory(6 * MB);
+        assert!(rig.ask(request).starts_with("-OOM"), "{request}");
+        assert_eq!(rig.ask("SET fits yet"), "+OK\r\n");
+
+        rig.server.process.set_unused_memory(9 * MB);
+        assert!(rig.ask(request).starts_with(':'), "{request}");
+    }
+}
+
+#[test]
 fn writes_fill_the_gaps_that_deletions_leave_in_a_full_container() {
     let mut rig = Rig::in_container();
     rig.server.process.set_unused_memory(3 * MB);

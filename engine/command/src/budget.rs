@@ -7,6 +7,7 @@
 //! | learns its cost as it goes | [`Ctx::budget`] |
 //! | keeps memory between slices | [`Ctx::pooled_budget`] |
 //! | stores much more than its request holds | [`Ctx::check_growth_budget`] |
+//! | copies a whole value | [`Ctx::check_hard_limit`] |
 //!
 //! The dispatcher limits the reply of a read without any call. Replayed changes have no limits: their primary has accepted them.
 
@@ -33,6 +34,12 @@ const SMALL_GROWTH_BYTES: u64 = 64 << 10;
 /// The error of [`Ctx::check_growth_budget`].
 pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
     "OOM the command would add more than maxmemory has free, and than command-max-memory allows beyond it",
+);
+
+/// The error for a command that would exceed the hard limit of a server without `maxmemory`.
+pub const CONTAINER_FULL: CmdError = CmdError::fixed(
+    "OOM command not allowed when the server is about to exceed the memory limit of its container. Delete data, or raise \
+     that limit",
 );
 
 impl From<OverBudget> for CmdError {
@@ -181,6 +188,29 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         Err(GROWS_TOO_MUCH)
     }
 
+    /// Checks that the command can take `bytes` of memory without getting a server killed that has no `maxmemory`. They are
+    /// computed only on such a server. A script is checked only when it begins, because an error would leave half of its changes.
+    ///
+    /// # Errors
+    /// An `OOM` error.
+    #[inline]
+    pub fn check_hard_limit(&mut self, bytes: impl FnOnce(&Self) -> u64) -> Outcome {
+        if !self.config.depends_on_hard_limit()
+            || self.replays_records()
+            || self.server.is_in_script()
+        {
+            return Ok(());
+        }
+
+        let wanted = bytes(self);
+        if wanted > SMALL_GROWTH_BYTES
+            && Headroom::grant(self.host, Claim::Command, wanted).is_some_and(|it| it < wanted)
+        {
+            return Err(CONTAINER_FULL);
+        }
+        Ok(())
+    }
+
     /// Whether memory exceeds `maxmemory` by more than a command may add beyond it. Commands that run when memory is full,
     /// and may still add data, stop here.
     #[must_use]
@@ -276,7 +306,9 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         used.saturating_sub(self.transient_memory())
     }
 
-    fn input_of_key(&self, key: &[u8]) -> u64 {
+    /// The [`value_input`] of `key`. 0 if it does not exist.
+    #[must_use]
+    pub fn input_of_key(&self, key: &[u8]) -> u64 {
         let entry = self.keyspace.peek_db(self.db).peek(&self.keyspace.key(key));
         entry.map_or(0, value_input)
     }

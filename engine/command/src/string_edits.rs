@@ -107,21 +107,27 @@ impl LengthLimit {
 /// it gets much padding, or if it is long and memory is short. The zeros then take no memory.
 ///
 /// # Errors
-/// An `OOM` error if the padding exceeds [`Ctx::allocation_limit`].
+/// An `OOM` error if the padding exceeds [`Ctx::allocation_limit`], or fails [`Ctx::check_hard_limit`].
 #[inline]
 pub fn prepare_padding(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
     if len <= INLINE_BYTES_MAX {
         return Ok(());
     }
     let may_be_sparse = len > SPARSE_ZERO_BYTES && ctx.keyspace.tier().is_some();
-    if (may_be_sparse && pad_with_absent_pages(ctx, key, len)) || len as u64 <= ctx.limits().memory
-    {
+    if may_be_sparse && pad_with_absent_pages(ctx, key, len) {
         return Ok(());
     }
 
-    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-    let old_len = entry.map(text_len).transpose()?.unwrap_or(0);
-    let added = len.saturating_sub(old_len) as u64;
+    let added = |ctx: &Ctx<'_>| -> Result<u64, CmdError> {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+        let old_len = entry.map(text_len).transpose()?.unwrap_or(0);
+        Ok(len.saturating_sub(old_len) as u64)
+    };
+    if len as u64 <= ctx.limits().memory {
+        return ctx.check_hard_limit(|ctx| added(ctx).unwrap_or(0));
+    }
+
+    let added = added(ctx)?;
     if added > ctx.allocation_limit(added) {
         return Err(GROWS_TOO_MUCH);
     }

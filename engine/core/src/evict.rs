@@ -16,12 +16,13 @@
 use crate::cron::cycles_per_visit;
 use crate::ctx::ServerCtx;
 use crate::expire::ExpiredKeys;
-use crate::memory::{CONTAINER_FULL, HardLimit, free_discarded};
+use crate::memory::{HardLimit, free_discarded};
 use crate::persistence::PersistenceRestriction;
 use crate::pubsub::pass_on_changes;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
+use dovetail_command::budget::CONTAINER_FULL;
 use dovetail_command::spec::Flags;
 use dovetail_command::{CmdError, CommandId};
 use dovetail_dataset::keyspace::Evicted;

@@ -248,6 +248,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             let may_skip_expired = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
             let found = list_to_store(ctx, &budget, wanted, request)?;
+            ctx.check_hard_limit(|_| found.iter().map(|text| text.len() as u64).sum())?;
             if may_skip_expired {
                 let key = ctx.key(target);
                 propagate_stored(ctx, "RPUSH", &key, found.iter());
@@ -374,6 +375,10 @@ fn sorted_elements(
     key: &Key<'_>,
     request: &SortOptions<'_>,
 ) -> Result<(Vec<Element>, Range<usize>), CmdError> {
+    if !request.keeps_order() || request.limit.is_none() {
+        ctx.check_hard_limit(|ctx| ctx.input_of_key(key.bytes))?;
+    }
+
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(key) else {
         notify_key_miss(ctx, key);
         return Ok((Vec::new(), 0..0));

@@ -11,7 +11,7 @@ use dovetail_command::spec::Databases;
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, paged};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
-use dovetail_dataset::value::{Kind, Value, kind_of};
+use dovetail_dataset::value::{Kind, Value, kind_of, object_in_memory};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -78,6 +78,18 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     // A destination in another database whose elements have all expired must not count as existing.
     expire_destination(ctx, to_db, &to);
+    ctx.check_hard_limit(|ctx| {
+        let is_copied = replaces || ctx.keyspace.peek_db(to_db).peek(&to).is_none();
+        let source = ctx
+            .keyspace
+            .peek_db(ctx.db)
+            .peek(&from)
+            .filter(|_| is_copied);
+        source
+            .and_then(object_in_memory)
+            .map_or(0, Value::estimated_memory) as u64
+    })?;
+
     let Some(source) = ctx.keyspace.peek_db(ctx.db).read(&from) else {
         notify_key_miss(ctx, &from);
         ctx.reply.integer(0);

@@ -8,15 +8,9 @@ use super::lazyfree::free_all_now;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::runs_queue;
 use dovetail_base::Micros;
-use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_command::{CommandId, Group};
 use dovetail_resp::Args;
 use dovetail_seam::host::{Claim, Headroom};
-
-/// The error for a write.
-pub(crate) const CONTAINER_FULL: CmdError = CmdError::fixed(
-    "OOM command not allowed when the server is about to exceed the memory limit of its container. Delete data, or raise \
-     that limit",
-);
 
 /// A change is copied this often on its way to the AOF or to replicas.
 const COPIES_OF_PROPAGATION: u64 = 2;
@@ -82,7 +76,8 @@ impl HardLimit {
         if headroom.spare(Claim::Save) > 0 {
             self.full_at = None;
         }
-        if let spare @ 1.. = headroom.spare(Claim::Write) {
+        let save_bytes = ctx.server.persistence.save_memory() as u64;
+        if let spare @ 1.. = headroom.spare_for_writes(save_bytes) {
             return spare;
         }
 

@@ -13,7 +13,7 @@ pub(crate) use accounting::{
 };
 pub(crate) use commands::{Usage, bytes_of, string_capacity};
 pub(crate) use defrag::Defrag;
-pub(crate) use hard_limit::{CONTAINER_FULL, HardLimit};
+pub(crate) use hard_limit::HardLimit;
 pub(crate) use lazyfree::{
     free_all_now, free_discarded, free_memory, has_memory_to_free, is_worth_waiting_for,
 };

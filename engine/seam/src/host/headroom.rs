@@ -134,6 +134,20 @@ impl Headroom {
         }
     }
 
+    /// What [`Claim::Write`] may take while a save has `save_bytes` in buffers that it cannot do without. They come out of the
+    /// reserve, so that a dataset which fits gets no error because it is being saved.
+    #[must_use]
+    pub fn spare_for_writes(self, save_bytes: u64) -> u64 {
+        let free = self
+            .free()
+            .saturating_add(save_bytes.min(self.reserve() / 2));
+        Self(MemorySample {
+            unused: Some(free),
+            ..self.0
+        })
+        .spare(Claim::Write)
+    }
+
     /// The memory that the process may use.
     #[must_use]
     pub const fn limit(self) -> u64 {
@@ -266,6 +280,16 @@ mod tests {
         assert_eq!(headroom.spare(Claim::Save), 0);
         assert_eq!(headroom.spare(Claim::Write), 2 * MB);
         assert_eq!(headroom.spare(Claim::LargeRequest), 140 * MB);
+    }
+
+    #[test]
+    fn the_buffers_of_a_save_may_take_half_of_the_reserve_from_writes() {
+        let mut process = Process::keeping(0);
+        process.0.unused = Some(4 * MB);
+        let headroom = Headroom::measure(&mut process).unwrap();
+
+        let spare = [0, 3, 50].map(|save| headroom.spare_for_writes(save * MB));
+        assert_eq!(spare, [0, MB, 2 * MB]);
     }
 
     #[test]
