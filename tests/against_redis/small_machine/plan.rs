@@ -72,7 +72,9 @@ const REGRESSIONS: &str = "\
     list 64-mb rewrite computed-keys members,\
     list 64-mb rewrite blocked-moves members throttled-disk,\
     hash 2-values rewrite members expiry,\
-    list 2-values 64-mb rewrite members throttled-disk";
+    list 2-values 64-mb rewrite members throttled-disk,\
+    set 16-values huge-elements 96-mb-beside-a-list save members COPY by-names some-keys,\
+    hash 1600-values tiny-elements save transactions pausing-disk DEL in-a-transaction some-keys";
 
 type Pair = [&'static str; 2];
 
