@@ -29,6 +29,23 @@ pub enum Selector {
     Link,
 }
 
+/// The built-in links need an address, so another directive selects them.
+const KAFKA_LINK: &str =
+    "write 'replication-log kafka://HOST:PORT' instead, which needs the Cargo feature kafka";
+const JETSTREAM_LINK: &str =
+    "write 'replication-log nats://HOST:PORT' instead, which needs the Cargo feature jetstream";
+
+impl Selector {
+    /// The error for a `name` that is not among the `registered` ones.
+    pub(super) fn refusal(self, name: &[u8], registered: &[String]) -> ConfigError {
+        match (self, name.to_ascii_lowercase().as_slice()) {
+            (Self::Link, b"kafka") => ConfigError::Missing(KAFKA_LINK),
+            (Self::Link, b"nats" | b"jetstream") => ConfigError::Missing(JETSTREAM_LINK),
+            _ => ConfigError::NotRegistered(registered.to_vec()),
+        }
+    }
+}
+
 /// The registered names of each [`Selector`]. A list is empty until its backends are registered. The lists are shared,
 /// because each CONFIG SET copies the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -118,6 +135,16 @@ mod tests {
             .set(&[(b"poller", b"MINE")], Locality::Local)
             .unwrap();
         assert_eq!(config.network.poller, "Mine");
+    }
+
+    #[test]
+    fn a_broker_as_a_link_gets_its_directive_and_its_feature() {
+        for (name, advice) in [("Kafka", KAFKA_LINK), ("nats", JETSTREAM_LINK)] {
+            let mut config = Config::default();
+            config.replication.replication_link = name.into();
+            let refused = config.register_backends(Selector::Link, vec!["none".to_owned()]);
+            assert!(refused.unwrap_err().to_string().ends_with(advice));
+        }
     }
 
     #[test]

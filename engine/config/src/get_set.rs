@@ -132,7 +132,7 @@ impl Config {
         let found = spellings.find(|known| known.eq_ignore_ascii_case(name));
         found
             .map(<[u8]>::to_vec)
-            .ok_or_else(|| ConfigError::NotRegistered(names.to_vec()))
+            .ok_or_else(|| selector.refusal(name, names))
     }
 
     /// CONFIG GET: names and values of the directives that match any of `patterns`, sorted by name.

@@ -6,16 +6,20 @@ use dovetail_base::nearest::nearest;
 /// A shorter word is a part of too many names to say anything.
 const PART_BYTES_MIN: usize = 3;
 const SUGGESTIONS_MAX: usize = 3;
+/// Words for the choice of an eviction policy. The name of its directive contains none of them.
+const EVICTION: [&[u8]; 3] = [b"evict", b"eviction", b"eviction-policy"];
 const NO_BATCHES: &str = "The server does not wait for batches. Let clients pipeline their requests, or use 'busy-poll-us' to save wakeups.";
 
 /// What to use instead of the unknown directive `name`, as a sentence. `None` if nothing resembles it.
 #[must_use]
 pub fn suggestion_for(name: &[u8]) -> Option<String> {
-    if name.to_ascii_lowercase().starts_with(b"io-batch-") {
+    let lower = name.to_ascii_lowercase();
+    if lower.starts_with(b"io-batch-") {
         return Some(NO_BATCHES.to_owned());
     }
 
     let names = match nearest(name, settable_names()) {
+        _ if EVICTION.contains(&lower.as_slice()) => vec!["maxmemory-policy"],
         Some(corrected) => vec![corrected],
         None => names_containing(name),
     };

@@ -33,6 +33,13 @@ const COMMON: &[&str] = &[
 
 const ABOUT: &str = "Dovetail, a Redis-compatible in-memory database";
 
+const TRAITS: &str = "\
+Choose a backend for each trait. All names are listed below, and `INFO backends` shows those in use:
+  Poller           --poller epoll
+  Persistence      --persistence-backend rdb
+  EvictionPolicy   --maxmemory 1gb --maxmemory-policy allkeys-sieve
+  ReplicationLink  --replication-log kafka://HOST:9092 (needs the Cargo feature kafka)";
+
 const EXAMPLES: &str = "\
 Examples:
   Start with the defaults, on port 6379 of this machine only:
@@ -132,9 +139,9 @@ fn command_with(config: &Config, left_out: &[LeftOut]) -> Command {
     Command::new("dovetail-server")
         .about(ABOUT)
         // The manual page shows the long description, and `--help` follows the template.
-        .long_about(format!("{ABOUT}\n\n{EXAMPLES}"))
+        .long_about(format!("{ABOUT}\n\n{TRAITS}\n\n{EXAMPLES}"))
         .help_template(format!(
-            "{ABOUT}\n\n{EXAMPLES}\n\n{{usage-heading}} {{usage}}\n\n{{all-args}}{{after-help}}"
+            "{ABOUT}\n\n{{usage-heading}} {{usage}}\n\n{TRAITS}\n\n{EXAMPLES}\n\n{{all-args}}{{after-help}}"
         ))
         .version(env!("CARGO_PKG_VERSION"))
         .disable_help_flag(true)
@@ -366,8 +373,23 @@ mod tests {
 
     #[test]
     fn help_on_an_unknown_name_suggests_directives() {
-        let error = help_on("compression", &Backends::default()).unwrap_err();
-        assert!(error.to_string().contains("'value-compression'"), "{error}");
+        for (name, directive) in [
+            ("compression", "'value-compression'"),
+            ("eviction", "'maxmemory-policy'"),
+            ("persistence", "'persistence-backend'"),
+        ] {
+            let error = help_on(name, &Backends::default()).unwrap_err();
+            assert!(error.to_string().contains(directive), "{error}");
+        }
+    }
+
+    #[test]
+    fn first_screen_has_the_usage_each_trait_and_an_example() {
+        let help = help(&Backends::default());
+        let screen = Vec::from_iter(help.lines().take(24)).join("\n");
+        for part in ["Usage: ", TRAITS, "\n    dovetail-server\n"] {
+            assert!(screen.contains(part), "{part} in {screen}");
+        }
     }
 
     #[test]
