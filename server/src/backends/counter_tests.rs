@@ -167,11 +167,19 @@ fn field(info: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn section_is_empty_with_built_in_backends_and_not_shown_by_default() {
-    let server = start(&[]);
+fn section_names_the_backends_in_use_and_is_not_shown_by_default() {
+    let server = start(&[("poller", "poll"), ("persistence-backend", "rdb")]);
     let mut client = Client::of(&server);
 
-    assert_eq!(client.info("backends"), "# Backends\r\n");
+    let expected = "# Backends\r\n\
+        backend_poller:poll\r\n\
+        backend_persistence:rdb\r\n\
+        backend_disk:system\r\n\
+        backend_eviction:noeviction\r\n\
+        backend_ack:async\r\n\
+        backend_link:none\r\n\
+        backend_cold:none\r\n";
+    assert_eq!(client.info("backends"), expected);
     assert!(client.info("all").contains("# Backends"));
     assert!(!client.info("default").contains("# Backends"));
 }
@@ -186,11 +194,14 @@ fn disks_ack_policies_and_links_show_their_counters() {
     ]);
     let mut client = Client::of(&server);
 
-    let expected = "# Backends\r\n\
+    let expected = "backend_ack:reporting\r\n\
+        backend_link:reporting\r\n\
+        backend_cold:none\r\n\
         backend_total_disk_syncs:2\r\n\
         backend_total_ack_acks:3\r\n\
         backend_level_link_queue:4\r\n";
-    assert_eq!(client.info("backends"), expected);
+    let info = client.info("backends");
+    assert!(info.ends_with(expected), "{info}");
 }
 
 #[test]

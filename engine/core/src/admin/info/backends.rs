@@ -1,15 +1,43 @@
-//! The `backends` section of INFO: the counters that the backends in use report about themselves.
+//! The `backends` section of INFO: the backend of each seam, and the counters that these report about themselves.
 //!
-//! Shape: each field is `backend_<kind>_<seam>_<name>`. Kind and seam have no `_`, so a program can split the field without
-//! knowing the backends.
+//! Shape: `backend_<seam>` names a backend, and each counter is `backend_<kind>_<seam>_<name>`. Kind and seam have no `_`, so a
+//! program can split the field without knowing the backends.
 
 use super::{InfoFields, View};
 use crate::replication::info::{report_ack_counters, report_link_counters};
+use dovetail_config::Replication;
 use dovetail_seam::counters::{CounterKind, Counters};
 use std::collections::BTreeMap;
 
-/// Writes the section. It is empty if no backend has counters.
+/// Writes the section.
 pub(super) fn backends(view: &View<'_, '_>, out: &mut InfoFields) {
+    put_names(view, out);
+    put_counters(view, out);
+}
+
+/// Names the backends that run, also where a directive says `auto`.
+fn put_names(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (server, config) = (&view.ctx.server, &view.ctx.config);
+
+    out.put("backend_poller", server.stats.poller());
+    out.put("backend_persistence", server.persistence.name());
+    out.put("backend_disk", &config.persistence.disk);
+    out.put("backend_eviction", &config.memory.maxmemory_policy);
+    out.put("backend_ack", &config.replication.replication_mode);
+    out.put("backend_link", link_name(&config.replication));
+    out.put("backend_cold", &config.tiered.store);
+}
+
+/// The address of a broker may have a password, so only its kind is shown.
+fn link_name(config: &Replication) -> &str {
+    match config.replication_log.expose().trim_ascii_start() {
+        [] => config.replication_link.as_str(),
+        address if address.starts_with(b"kafka://") => "kafka",
+        _ => "jetstream",
+    }
+}
+
+fn put_counters(view: &View<'_, '_>, out: &mut InfoFields) {
     let (server, keyspace) = (&view.ctx.server, &view.ctx.keyspace);
 
     put(out, "poller", |counters| {
