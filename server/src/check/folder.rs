@@ -47,12 +47,29 @@ fn aof_folder_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     }
 
     let entries = fs::read_dir(folder).map_err(|error| Unreadable::Io("list", error))?;
-    let mut candidates = entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
+    let paths = Vec::from_iter(entries.filter_map(|entry| Some(entry.ok()?.path())));
+    let mut candidates = paths
+        .iter()
         .filter(|path| manifests_in(path).is_ok_and(|names| !names.is_empty()));
     match (candidates.next(), candidates.next()) {
-        (Some(only), None) => Ok(only),
-        _ => Err(Unreadable::because("there is no manifest in this folder")),
+        (Some(only), None) => Ok(only.clone()),
+        _ => Err(no_manifest_among(&paths)),
+    }
+}
+
+/// The error for a directory that has these `paths` and no AOF. The user has probably meant its snapshot.
+fn no_manifest_among(paths: &[PathBuf]) -> Unreadable {
+    const NO_MANIFEST: &str = "there is no manifest in this folder";
+
+    let snapshots = paths
+        .iter()
+        .filter(|path| path.extension() == Some(OsStr::new("rdb")));
+    match snapshots.min() {
+        Some(snapshot) => {
+            let advice = format!("name its snapshot instead: {}", snapshot.display());
+            Unreadable::Other(format!("{NO_MANIFEST}; {advice}").into())
+        }
+        None => Unreadable::because(NO_MANIFEST),
     }
 }
 

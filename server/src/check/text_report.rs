@@ -299,7 +299,7 @@ fn modules_table(snapshot: &Snapshot) -> Table {
 }
 
 fn databases_table(snapshot: &Snapshot) -> Table {
-    let mut table = Table::new(&["database", ">keys", ">with deadline", ">past", ">bytes"]);
+    let mut table = Table::new(&["database", ">keys", ">with TTL", ">expired", ">bytes"]);
     for (db, it) in &snapshot.databases {
         let numbers = [it.keys.number, it.with_ttl, it.past, it.keys.bytes];
         table.row(&[&db.to_string()], &numbers);
@@ -349,7 +349,7 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
         put!(out, "  times: {first} to {last} ({dates}), {timestamps}");
     }
     if log.checksums.number > 0 {
-        let checksums = plural(log.checksums.number, "seal");
+        let checksums = plural(log.checksums.number, "checksum");
         let covered = grouped(log.checksums.bytes);
         put!(
             out,

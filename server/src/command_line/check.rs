@@ -6,10 +6,9 @@ use dovetail_config::Config;
 use dovetail_dataset::rdb::Format;
 use std::path::PathBuf;
 
-/// The text before the list of options.
-const ABOUT: &str = "\
-Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents
+const ABOUT: &str = "Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents";
 
+const EXAMPLES: &str = "\
 Examples:
   Verify a backup and list its largest keys:
     dovetail-check dump.rdb
@@ -101,7 +100,9 @@ Exit status (the highest for any file):
 /// Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents.
 #[derive(Debug, Parser)]
 #[command(name = "dovetail-check", version, max_term_width = 100, after_help = MORE)]
-#[command(long_about = ABOUT, after_long_help = MORE)]
+// The manual page shows the long description, and `--help` follows the template.
+#[command(long_about = format!("{ABOUT}\n\n{EXAMPLES}"), after_long_help = MORE)]
+#[command(help_template = format!("{ABOUT}\n\n{{usage-heading}} {{usage}}\n\n{EXAMPLES}\n\n{{all-args}}{{after-help}}"))]
 pub struct Arguments {
     /// Snapshot, log, manifest, directory that contains a manifest, or configuration file
     #[arg(required = true, value_name = "FILE")]
@@ -208,6 +209,14 @@ mod tests {
         let parsed = parse(&["a", "b", "--top", "0", "--fix", "-y"]).unwrap();
         assert_eq!((parsed.files.len(), parsed.top), (2, 0));
         assert!(parsed.fix && parsed.yes && !parsed.json);
+    }
+
+    #[test]
+    fn help_begins_with_the_usage_and_the_examples() {
+        let help = Arguments::command().render_long_help().to_string();
+        let lines = Vec::from_iter(help.lines());
+        assert!(lines[2].starts_with("Usage: dovetail-check"), "{help}");
+        assert_eq!(lines[4], "Examples:");
     }
 
     #[test]

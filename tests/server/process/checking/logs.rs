@@ -132,7 +132,10 @@ fn checksums_are_counted_and_verified() -> Result<(), ShortError> {
     let answer = check(&[], &path)?;
     answer.expect(
         0,
-        &["3 seals (aof-checksum), all valid, of 95 bytes", "SET 3"],
+        &[
+            "3 checksums (aof-checksum), all valid, of 95 bytes",
+            "SET 3",
+        ],
     )?;
     let found = whole.windows(3).position(|part| part == b"two");
     let at = found.context("the value is there")?;
@@ -149,7 +152,7 @@ fn checksums_are_counted_and_verified() -> Result<(), ShortError> {
             "Nothing was cut",
         ],
     )?;
-    answer.expect(1, &["1 seal (aof-checksum)", "intact up to byte"])?;
+    answer.expect(1, &["1 checksum (aof-checksum)", "intact up to byte"])?;
     Ok(())
 }
 
@@ -197,6 +200,14 @@ fn missing_and_damaged_files_of_a_manifest_are_reported() -> Result<(), ShortErr
 fn shorten(path: &Path, by: usize) -> Result<()> {
     let bytes = fs::read(path)?;
     fs::write(path, &bytes[..bytes.len() - by])?;
+    Ok(())
+}
+
+#[test]
+fn a_folder_without_an_aof_points_to_its_snapshot() -> Result<(), ShortError> {
+    let (dir, snapshot) = file_of("dump.rdb", b"")?;
+    let advice = format!("name its snapshot instead: {}", snapshot.display());
+    check(&[], dir.path())?.expect(2, &[&advice])?;
     Ok(())
 }
 
