@@ -92,7 +92,7 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
     client.expect("CONFIG SET maxmemory 8mb", OK)?;
 
     let problem = await_alert(&mut page, &mut server, "memory-full")?;
-    ensure!(problem.contains("maxmemory (8.00M)"), "{problem}");
+    ensure!(problem.contains("maxmemory (8 MB)"), "{problem}");
     page.await_text("#memory-detail", "of maxmemory (8\u{a0}MB)")?;
     page.await_text("#guide", "docs/reference/alerts.md")?;
 
@@ -103,6 +103,19 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
     )?;
     client.expect("CONFIG SET maxmemory 0", OK)?;
     page.await_true("!document.querySelector('#problems').innerText.includes('memory-full')")
+}
+
+#[test]
+fn a_hidden_tab_warns_in_its_title() -> Result<()> {
+    let (mut server, mut page) = start(launch()?, DESKTOP)?;
+    page.await_true("Object.defineProperty(document, 'hidden', { value: true }).hidden")?;
+
+    let mut client = server.client()?;
+    client.expect("SETRANGE ballast 8999999 x", ":9000000\r\n")?;
+    client.expect("CONFIG SET maxmemory 8mb", OK)?;
+
+    page.await_true("document.querySelector('#problems').innerText.includes('memory-full')")?;
+    page.await_true("document.title.endsWith('Needs attention')")
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The checks of the conditions in `table`, except those of tiering. Each says what has happened, if its condition holds.
 
 use super::CheckInput;
-use crate::admin::human;
+use super::words::{counted, size};
 use crate::persistence::PersistenceRestriction;
 use crate::replication::{LoginRefusal, ReplicationRestriction, replica_address};
 use crate::replication::{chained_members, foreign_replicas, why_unconfirmed};
@@ -216,7 +216,7 @@ pub(super) fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
     let is_near = (keyspace.protects_keys() || evictable == 0) && used > maxmemory / 20 * 19;
     (maxmemory > 0 && is_near).then(|| {
         let percent = used * 100 / maxmemory;
-        let limit = human(maxmemory);
+        let limit = size(maxmemory);
         format!(
             "Memory is at {percent}% of maxmemory ({limit}); when it is full, writes get errors"
         )
@@ -237,7 +237,7 @@ pub(super) fn memory_exceeded(view: &CheckInput<'_, '_>) -> Option<String> {
     let percent = 100 + (view.now.excess_memory * 100 + maxmemory / 2).checked_div(maxmemory)?;
     Some(format!(
         "Memory stays at {percent}% of maxmemory ({}), because too little can be evicted or spilled",
-        human(maxmemory)
+        size(maxmemory)
     ))
 }
 
@@ -246,20 +246,20 @@ pub(super) fn cluster_incomplete(view: &CheckInput<'_, '_>) -> Option<String> {
     let stats = view.ctx.server.cluster.as_ref()?.stats();
     let missing = 16_384 - stats.slots_served();
     let down = stats.nodes_suspected + stats.nodes_failed;
+    let slots = counted(missing, "slot has", "slots have");
 
     if !stats.is_ok {
         let why = match missing {
             0 => "it is cut off, or has only just started".to_owned(),
-            _ => format!("{missing} slots have no working primary, or this node is cut off"),
+            _ => format!("{slots} no working primary, or this node is cut off"),
         };
         return Some(format!("This node of the cluster serves no keys: {why}"));
     }
     match (missing, down) {
         (0, 0) => None,
+        (0, 1) => Some("1 node of the cluster does not answer".to_owned()),
         (0, _) => Some(format!("{down} nodes of the cluster do not answer")),
-        _ => Some(format!(
-            "{missing} slots of the cluster have no working primary"
-        )),
+        _ => Some(format!("In the cluster, {slots} no working primary")),
     }
 }
 
@@ -427,8 +427,8 @@ pub(super) fn certificate_expires(view: &CheckInput<'_, '_>) -> Option<String> {
     match left {
         None => Some("A certificate for TLS has expired".to_owned()),
         Some(secs) if secs < RENEWAL_SECS => {
-            let days = secs / (24 * 3600);
-            Some(format!("A certificate for TLS expires in {days} days"))
+            let days = counted(secs / (24 * 3600), "day", "days");
+            Some(format!("A certificate for TLS expires in {days}"))
         }
         Some(_) => None,
     }
@@ -454,6 +454,7 @@ pub(super) fn slow_commands(view: &CheckInput<'_, '_>) -> Option<String> {
     });
     (count > 0).then(|| {
         let millis = slowest / 1000;
-        format!("{count} slow commands in the last minute, the slowest took {millis} ms")
+        let commands = counted(count, "slow command", "slow commands");
+        format!("{commands} in the last minute, the slowest took {millis} ms")
     })
 }

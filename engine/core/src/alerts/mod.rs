@@ -11,6 +11,7 @@ mod guide;
 mod history;
 mod table;
 mod tiering;
+mod words;
 
 pub use guide::render_alerts;
 pub(crate) use history::Alerts;

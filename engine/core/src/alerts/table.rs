@@ -248,7 +248,8 @@ pub(super) static ALERTS: &[Row] = &[
             name: "data-set-aside",
             meaning: "A primary has lost data, and this server has kept its own copy before following it. See [Restore a \
                 copy](../operations/lost-data.md#restore-a-copy).",
-            remedy: "Restore the copy, or remove it if you do not need the data.",
+            remedy: "To restore the copy, follow the steps in `docs/operations/lost-data.md`. If you do not need the data, \
+                run `rm -r set-aside` in this server's `dir`.",
         },
     },
     Row {

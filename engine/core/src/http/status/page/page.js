@@ -2,6 +2,8 @@
 "use strict";
 
 const PERIOD_MS = 1000;
+/** A hidden tab asks less often. Only its title is visible, and that must still warn of a problem. */
+const HIDDEN_PERIOD_MS = 10000;
 /** The server counts as unresponsive if an answer takes longer than this. */
 const LATE_MS = 3000;
 const TIMEOUT_MS = 10000;
@@ -603,8 +605,8 @@ async function fetchOverview() {
 }
 
 async function update() {
-  // A hidden page costs the server nothing, except that it finds out when an outage ends.
-  if (document.hidden && !isInOutage()) {
+  const hasRecentAnswer = Date.now() - samples.at(-1)?.at < HIDDEN_PERIOD_MS;
+  if (document.hidden && hasRecentAnswer && !isInOutage()) {
     setTimeout(update, PERIOD_MS);
     return;
   }
