@@ -8,6 +8,7 @@ use std::process::Command;
 
 use dovetail_testkit::process::{TempDir, free_port};
 use dovetail_testkit::{Client, Server};
+use serde_json::{Value, json};
 
 use common::{harm, run, run_in};
 
@@ -53,6 +54,23 @@ fn recording_of(commands: &[Vec<String>], name: &str, value: &str) -> String {
         + &String::from_iter(commands.iter().flatten().map(line))
 }
 
+/// The screen of the run in `out.json` as if nothing had disturbed it, which other tests do. It also replaces the page.
+fn undisturbed(folder: &TempDir) -> String {
+    let path = folder.path().join("out.json");
+    let text = fs::read_to_string(&path).expect("the run has written it");
+    let mut record: Value = serde_json::from_str(&text).expect("it is JSON");
+    record["sections"][0]["other_load"] = json!([]);
+    fs::write(path, record.to_string()).expect("the folder can be written");
+
+    let output = Command::new(PROGRAM)
+        .current_dir(folder.path())
+        .args(["compare", "out.json", "--html", "eviction.html"])
+        .output()
+        .expect("the program runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("the output is text")
+}
+
 /// Starts a server whose configuration file has the lines `before`, and then the block of directives on the `screen`.
 fn paste(before: &str, screen: &str) -> (Server, Client) {
     let block = screen
@@ -75,10 +93,10 @@ fn paste(before: &str, screen: &str) -> (Server, Client) {
 fn recorded_queue_must_not_be_evicted() {
     let jobs = (0..1000)
         .map(|job| format!("{job}.000000 [0 lua] \"HSET\" \"job:{job}\" \"data\" \"x\"\n"));
-    let text = run(
-        "workload=app.txt policy=noeviction,lru",
-        &String::from_iter(jobs),
-    );
+    let folder = TempDir::new().unwrap();
+    let params = "workload=app.txt policy=noeviction,lru --json out.json";
+    let measured = run_in(&folder, params, &String::from_iter(jobs));
+    let text = undisturbed(&folder);
 
     assert!(text.contains("as in a job queue, use noeviction"), "{text}");
     assert!(
@@ -91,7 +109,7 @@ fn recorded_queue_must_not_be_evicted() {
     assert!(client.say("SET one more").unwrap().is_error());
     client.expect("EXISTS job", ":1\r\n").unwrap();
     assert!(!text.contains("permanent"), "{text}");
-    assert!(text.contains("written: eviction.html"), "{text}");
+    assert!(measured.contains("written: eviction.html"), "{measured}");
     assert_eq!(harm(&text, "noeviction"), [true, false], "{text}");
     assert_eq!(harm(&text, "allkeys-lru"), [false, true], "{text}");
 }
@@ -133,19 +151,22 @@ fn pasted_directives_evict_the_named_keys_and_keep_the_revoked_tokens() {
             ),
         );
         assert_eq!(harm(&text, advised), [false, false], "{text}");
-        assert!(text.contains("directives are for Dovetail"), "{text}");
         assert!(text.contains("%              yes\nrevoked:*"), "{text}");
 
         let [page, json] = ["eviction.html", "out.json"]
             .map(|name| fs::read_to_string(folder.path().join(name)).unwrap());
-        let (_, chosen) = page.split_once("class=\"chosen\">").unwrap();
-        assert!(chosen.split("</td>").next().unwrap().contains(advised));
         for private in ["page:*", "revoked:", "app.txt"] {
             assert!(
                 !page.contains(private) && !json.contains(private),
                 "{private}"
             );
         }
+
+        let text = undisturbed(&folder);
+        assert!(text.contains("directives are for Dovetail"), "{text}");
+        let page = fs::read_to_string(folder.path().join("eviction.html")).unwrap();
+        let (_, chosen) = page.split_once("class=\"chosen\">").unwrap();
+        assert!(chosen.split("</td>").next().unwrap().contains(advised));
 
         let (_server, mut client) = paste("maxmemory-policy-db 0 allkeys-lru", &text);
         let [logouts, pages] = api(option, &"p".repeat(PAGE_BYTES));

@@ -1,7 +1,7 @@
 //! The screen of `eviction`: the setup with the fewest misses among those that can evict only what may be lost.
 //!
 //! Invariants: 1. only the user says which keys of a recording may be lost; 2. a setup is safe for a key only if it cannot
-//! evict it; 3. each advised setup is a row of the table.
+//! evict it; 3. each advised setup is a row of the table; 4. a disturbed run gets no advice.
 //! Not here: the names of the keys, because the page has this screen too. See `family_table.rs`.
 
 use dovetail_seam::eviction::{NO_EVICTION, Scope};
@@ -16,7 +16,7 @@ use crate::benchmarks::eviction::{
 use crate::parameters::values_of;
 use crate::record::row::POLICY;
 use crate::record::{Metric, Row, Section};
-use crate::report::screen::baseline::{changes_nothing_else, in_fixed_order};
+use crate::report::screen::baseline::{changes_nothing_else, in_fixed_order, unless_disturbed};
 use crate::report::screen::ranking::{Intervals, Ranking, TOO_FEW_ROUNDS, bars, is_ahead};
 use crate::report::screen::{Advice, Screen, directives_of, name_cell, other_settings, with_unit};
 use crate::report::{Table, number, thousands};
@@ -55,6 +55,7 @@ pub(super) fn screen(section: &Section) -> Option<Screen> {
         Some(_) if first.scenario.get(EVICTABLE).is_none() => advisor.ranking_only(),
         _ => advisor.for_cache(),
     };
+    let advice = unless_disturbed(section, advice);
 
     let (table, columns) = if is_cache {
         (table_of_cache(&rows), ABOUT_MISSES)
@@ -504,14 +505,14 @@ fn guarantee(row: &Row, is_recording: bool) -> String {
 mod tests {
     use super::*;
     use crate::record::row::row;
+    use crate::report::screen::testing::{disturbed, text_in};
 
     const DECLARED: &str = "workload=a evictable=b";
 
     /// The settings of a setup, its misses, its refused writes, and its notes.
     type Measured = (&'static str, f64, f64, &'static [&'static str]);
 
-    /// The screen on one line. `present` is the policy of the recorded server.
-    fn text_of(scenario: &str, present: Option<&str>, measured: &[Measured]) -> String {
+    fn rows_of(scenario: &str, measured: &[Measured]) -> Vec<Row> {
         let rows = measured.iter().map(|&(settings, misses, refused, notes)| {
             let mut row = row(
                 scenario,
@@ -530,18 +531,39 @@ mod tests {
                 .for_each(|note| row.note(*note));
             row
         });
+        rows.collect()
+    }
+
+    /// The screen on one line. `present` is the policy of the recorded server.
+    fn text_of(scenario: &str, present: Option<&str>, measured: &[Measured]) -> String {
         let directives = present
             .into_iter()
             .flat_map(|policy| [("maxmemory-policy", policy), ("maxmemory", "4000")]);
         let section = Section {
-            rows: rows.collect(),
             recorded_directives: directives
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
             ..Section::default()
         };
-        let text = screen(&section).unwrap().text(&[], false);
-        Vec::from_iter(text.split_whitespace()).join(" ")
+        text_in(section, screen, &rows_of(scenario, measured))
+    }
+
+    #[test]
+    fn a_disturbed_run_has_its_table_and_no_advice() {
+        let measured: [Measured; 2] = [
+            ("volatile-lru", 25.0, 0.0, &[PROTECTS]),
+            ("allkeys-lru", 20.0, 0.0, &[]),
+        ];
+        let rows = rows_of("share=10", &measured);
+        let text = text_in(disturbed(), screen, &rows);
+        assert!(
+            text.starts_with("No verdict, because other programs"),
+            "{text}"
+        );
+        assert!(
+            text.contains("volatile-lru 25.0 %") && !text.contains("maxmemory-policy"),
+            "{text}"
+        );
     }
 
     #[test]

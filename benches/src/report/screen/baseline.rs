@@ -20,6 +20,14 @@ pub(crate) fn saves_enough(row: &Row, other: &Row, metric: Metric) -> bool {
     })
 }
 
+/// The `advice`, unless it chooses a setup from a disturbed run.
+pub(crate) fn unless_disturbed(section: &Section, advice: Advice) -> Advice {
+    if advice.choices.is_empty() || section.load_warning().is_none() {
+        return advice;
+    }
+    Advice::without_verdict("No verdict, because other programs disturbed the run.")
+}
+
 /// The rows in an order that does not depend on the command line. Of rows that are equally good, the first is advised, so
 /// those come first that change only the compared `parameter`.
 pub(crate) fn in_fixed_order(section: &Section, rows: &[Row], parameter: &str) -> Vec<Row> {
@@ -95,14 +103,10 @@ impl<'a> Baseline<'a> {
 
     /// The `advice`, or the reason why the `rows` allow none.
     pub(crate) fn checked(&self, advice: Advice, rows: &[Row]) -> Advice {
-        if advice.choices.is_empty() {
-            advice
-        } else if !rows.iter().any(|row| self.is_reference(row)) {
-            self.unmeasured()
-        } else if self.section.load_warning().is_some() {
-            Advice::without_verdict("No verdict, because other programs disturbed the run.")
+        if advice.choices.is_empty() || rows.iter().any(|row| self.is_reference(row)) {
+            unless_disturbed(self.section, advice)
         } else {
-            advice
+            self.unmeasured()
         }
     }
 
