@@ -272,19 +272,30 @@ fn each_round_has_its_intervals_also_when_it_is_read_again() -> Result<()> {
 }
 
 #[test]
-fn event_that_cannot_happen_is_an_error() {
+fn event_that_cannot_happen_is_an_error_before_the_data_are_written() {
     for (events, part) in [
-        (
-            "0 NOSUCH",
-            "the event 'NOSUCH' has failed: ERR unknown command",
-        ),
+        ("0 kil", "nor one of kill, pause"),
+        ("0 CONFIG STE hz 1", "no subcommand 'STE'"),
         ("0 replica1 kill", "give replicas=1"),
         ("5 BGSAVE", "the load ends before"),
     ] {
-        let line = format!("requests server=dovetail keys=10 seconds=0.1 'events={events}'");
+        // The preload would fail with another error.
+        let line = format!(
+            "requests server=dovetail keys=10 preload=NOSUCH seconds=0.1 'events={events}'"
+        );
         let error = Paper::of(&line).err().expect(events).to_string();
         assert!(error.contains(part), "{error}");
     }
+}
+
+#[test]
+fn error_reply_to_an_event_fails_the_run() {
+    let line = "requests server=dovetail keys=10 seconds=0.1 'events=0 SELECT 99'";
+    let error = Paper::of(line).err().expect(line).to_string();
+    assert!(
+        error.contains("the event 'SELECT 99' has failed: ERR"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_testkit::Value;
 
 use super::parameters::REQUESTS;
 use super::phases::{SEPARATOR, split_seconds};
+use crate::load::{Client, Load};
 use crate::parameters::{Choice as _, Parameter, Scenario};
 use crate::server::replicas::NO_SYNC_DELAY;
-use crate::server::{Action, System};
+use crate::server::{Action, Deployment, System, missing_replica};
 
 pub(crate) const EVENTS: Parameter<Option<&str>> = Parameter::new(
     "events",
@@ -100,6 +102,14 @@ impl Event {
         format!("the event '{}' has failed", self.name)
     }
 
+    /// The error for an event after the end of the load.
+    pub(super) fn too_late(&self) -> String {
+        format!(
+            "the load ends before the event '{}': make it longer with seconds= or phases=",
+            self.name
+        )
+    }
+
     pub(super) fn sends(&self, command: &str) -> bool {
         matches!(&self.deed, Deed::Command(words) if words[0].eq_ignore_ascii_case(command))
     }
@@ -145,6 +155,54 @@ pub(super) fn prepared(system: &System, events: &[Event]) -> Result<System> {
         }
     }
     Ok(system)
+}
+
+/// Fails if one of the `events` cannot happen. This comes before the data are written, which can take minutes.
+pub(super) fn check(events: &[Event], deployment: &Deployment, load: &Load) -> Result<()> {
+    if let Some((last, phase)) = events.last().zip(load.phases.last()) {
+        ensure!(last.time < phase.time.end, last.too_late());
+    }
+
+    let mut replicas = deployment.replicas().map_or(0, |all| all.nodes.len());
+    for event in events {
+        replicas += usize::from(event.does(Action::AddReplica));
+        if let Some(number) = event.server {
+            ensure!(number <= replicas, missing_replica(number));
+        }
+        if let Deed::Command(words) = &event.deed {
+            let known = ensure_known(&mut deployment.client()?, words);
+            known.with_context(|| format!("in the event '{}'", event.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the server says that it lacks a command or subcommand. Only it can tell, because a peer has commands of its own.
+fn ensure_known(client: &mut Client, words: &[String]) -> Result<()> {
+    /// The position of the subcommands in the description of a command.
+    const SUBCOMMANDS: usize = 9;
+
+    let name = &words[0];
+    let reply = client.ask(&["COMMAND", "INFO", name])?;
+    let [description] = reply.elements() else {
+        return Ok(());
+    };
+    ensure!(
+        !description.is_null(),
+        "'{name}' is neither a command of the server nor one of {}",
+        Action::names().join(", ")
+    );
+
+    let subcommands = description.elements().get(SUBCOMMANDS);
+    if let (Some(all @ [_, ..]), Some(word)) = (subcommands.map(Value::elements), words.get(1)) {
+        let whole = format!("{name}|{word}");
+        let mut names = all.iter().filter_map(|one| one.elements().first());
+        ensure!(
+            names.any(|known| known.text().eq_ignore_ascii_case(&whole)),
+            "{name} has no subcommand '{word}'"
+        );
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -154,7 +154,8 @@ impl Experiment {
 
     /// Starts the deployment that the scenario describes, and writes the data for `load`.
     pub(crate) fn start(trial: Trial<'_>, load: Load) -> Result<Self> {
-        let mut system = events::prepared(trial.system, &events::of(trial.scenario)?)?;
+        let events = events::of(trial.scenario)?;
+        let mut system = events::prepared(trial.system, &events)?;
         let maxclients = maxclients_for(&load);
         if maxclients > MAXCLIENTS && system.remote.is_none() {
             system = system.with_defaults(["--maxclients", &maxclients.to_string()]);
@@ -173,6 +174,7 @@ impl Experiment {
         }
 
         let deployment = Deployment::start(&system, trial.testbed, setup)?;
+        events::check(&events, &deployment, &load)?;
         let mut experiment = Self {
             endpoint: deployment.endpoint.clone(),
             deployment,

@@ -98,9 +98,6 @@ fn run(
     let phases = &experiment.load.phases[..];
     let length = phases.last().map(|last| last.time.end);
     let interval = interval_for(trial, length)?;
-    if let Some((last, length)) = events.last().zip(length) {
-        ensure!(last.time < length, too_late(last));
-    }
 
     let is_remote = experiment.deployment.is_remote();
     let control = Control::new(&mut experiment.deployment, trial.system, trial.testbed);
@@ -191,13 +188,6 @@ fn run(
     Ok((measurement, course))
 }
 
-fn too_late(event: &Event) -> String {
-    format!(
-        "the load ends before the event '{}': make it longer with seconds= or phases=",
-        event.name
-    )
-}
-
 fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> Result<T> {
     thread
         .join()
@@ -261,7 +251,7 @@ impl Director<'_> {
         for together in events.chunk_by(|one, next| one.time == next.time) {
             // A load of known length can only have ended because this thread is late, or by an error that is reported instead.
             if !lasts_until(together[0].time) && length.is_none() {
-                bail!(too_late(&together[0]));
+                bail!(together[0].too_late());
             }
             let mut previous = None;
             for event in together {

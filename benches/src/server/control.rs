@@ -223,7 +223,9 @@ impl<'a> Control<'a> {
     }
 
     fn node(&self, number: usize) -> Result<&Node> {
-        self.nodes().nth(number).with_context(|| missing(number))
+        self.nodes()
+            .nth(number)
+            .with_context(|| missing_replica(number))
     }
 
     fn node_mut(&mut self, number: usize) -> Result<&mut Node> {
@@ -234,10 +236,11 @@ impl<'a> Control<'a> {
             .iter_mut()
             .flat_map(|all| &mut all.nodes);
         let mut nodes = first.into_iter().chain(replicas).chain(&mut self.added);
-        nodes.nth(number).with_context(|| missing(number))
+        nodes.nth(number).with_context(|| missing_replica(number))
     }
 }
 
-fn missing(number: usize) -> String {
+/// The error for the number of a replica that does not exist.
+pub(crate) fn missing_replica(number: usize) -> String {
     format!("there is no replica{number}: give replicas={number}")
 }

@@ -27,7 +27,7 @@ pub(crate) mod tls;
 pub(crate) mod variants;
 
 pub(crate) use self::ack::ACK;
-pub(crate) use self::control::{Action, Control};
+pub(crate) use self::control::{Action, Control, missing_replica};
 pub(crate) use self::counters::Counters;
 pub(crate) use self::deployment::{Deployment, usage_in};
 pub(crate) use self::lease::{Lease, TAKEOVER, ensure_all_restored};
