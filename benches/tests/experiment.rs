@@ -84,6 +84,28 @@ fn sweep_of_clients_has_cpu_time_and_p99_until_select_ends() {
 }
 
 #[test]
+fn replicas_and_memory_are_measured_on_request() {
+    let line =
+        "requests server=dovetail workload=set keys=100 bytes=10k clients=1 requests=20 warm-up=0";
+    let value = |more: &str, label: &str| {
+        let run = run(&format!("{line} {more}")).unwrap();
+        let mut metrics = run.rows[0]["metrics"].as_array().unwrap().iter();
+        metrics
+            .find(|metric| metric["label"] == label)
+            .expect(label)["values"][0]
+            .as_f64()
+    };
+
+    let cpu = value(
+        "replicas=1 also=replica-cpu",
+        "replica CPU time per request, us",
+    );
+    assert!(cpu > Some(0.0), "{cpu:?}");
+    let growth = value("also=used-memory", "growth of used_memory, bytes");
+    assert!(growth > Some(1e6), "{growth:?}");
+}
+
+#[test]
 fn each_persistence_and_size_has_a_distribution_of_write_latency() {
     let folder = TempDir::new().unwrap();
     let line = "latency server=dovetail workload=set persistence=none,hybrid-always bytes=100,64k keys=5 rate=200 \

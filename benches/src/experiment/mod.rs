@@ -10,6 +10,7 @@
 //! ```
 
 mod events;
+mod extras;
 pub(crate) mod metrics;
 mod open_loop;
 pub(crate) mod over_time;
@@ -26,6 +27,7 @@ use anyhow::{Result, ensure};
 use dovetail_backends::sys::process::{descriptors_in_use, raise_descriptor_limit};
 use dovetail_testkit::proxy::Proxy;
 
+use self::extras::{ALSO, Extra};
 use self::metrics::SYSCALLS_PER_REQUEST;
 pub(crate) use self::parameters::load;
 use self::parameters::{PRELOAD, RTT, SYSCALLS};
@@ -61,6 +63,8 @@ pub(crate) struct Experiment {
     /// What a replay must still send before it begins.
     initial: Initial,
     maxclients: usize,
+    /// `used_memory` before the data were written, if the user has asked for its growth.
+    empty_memory: Option<f64>,
 }
 
 /// One run of a load.
@@ -175,6 +179,9 @@ impl Experiment {
 
         let deployment = Deployment::start(&system, trial.testbed, setup)?;
         events::check(&events, &deployment, &load)?;
+        let wants_memory = trial.get(ALSO) == Some(Extra::UsedMemory);
+        let empty_memory = wants_memory.then(|| extras::used_memory(&deployment));
+
         let mut experiment = Self {
             endpoint: deployment.endpoint.clone(),
             deployment,
@@ -183,6 +190,7 @@ impl Experiment {
 
             initial,
             maxclients,
+            empty_memory: empty_memory.transpose()?,
         };
         experiment.set_up(trial)?;
         experiment.watched(|experiment| experiment.fill(trial))?;
@@ -286,6 +294,9 @@ impl Experiment {
         let shares_core = self.shares_core(trial);
         let mut clients = self.connect_sharing(shares_core)?;
         clients.warm_up(WARM_UP)?;
+        let wants_replicas = trial.get(ALSO) == Some(Extra::ReplicaCpu);
+        let replica_cpu = wants_replicas.then(|| extras::replica_cpu(&self.deployment));
+        let replica_cpu = replica_cpu.transpose()?;
         let measurement = self.observe(|| clients.run())?;
 
         // A replay would take too long.
@@ -295,6 +306,17 @@ impl Experiment {
         }
 
         self.put(&clients, &measurement, row)?;
+        if let Some(before) = replica_cpu {
+            let seconds = extras::replica_cpu(&self.deployment)? - before;
+            row.put(
+                extras::REPLICA_CPU,
+                1e6 * seconds / measurement.recorder.served(),
+            );
+        }
+        if let Some(before) = self.empty_memory {
+            let growth = extras::used_memory(&self.deployment)? - before;
+            row.put(extras::MEMORY_GROWTH, growth);
+        }
         put_loop(trial, row, &measurement, shares_core);
         row.put(
             open_loop::REPEATED,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use super::extras::ALSO;
 use super::over_time::{self, OVER_TIME};
 use super::phases::{self, PHASES};
 use super::search::{LIMIT, PERCENTILE};
@@ -46,7 +47,7 @@ pub(crate) const SHARED: &[Parameter] = parameters![
 ];
 
 /// The further parameters of `requests` and `latency`. The presets have clients of their own, which could not obey them.
-pub(crate) const OF_GENERATOR: &[Parameter] = parameters![CLIENT_THREADS, COMPRESSIBILITY];
+pub(crate) const OF_GENERATOR: &[Parameter] = parameters![CLIENT_THREADS, COMPRESSIBILITY, ALSO];
 
 pub(crate) const WORKLOAD: Parameter<&str> = Parameter::new(
     "workload",
@@ -274,7 +275,7 @@ pub(crate) fn need(params: &Parameters, param: &str, value: &str) -> Option<Stri
     }
     let is_given = |other: &&Parameter| !values_of(params, other.name).is_empty();
     let own_ways = OVER_TIME.iter().chain(const { &[LIMIT.untyped()] });
-    if [REQUESTS.name, SYSCALLS.name, LIMIT.name].contains(&param)
+    if [REQUESTS.name, SYSCALLS.name, ALSO.name, LIMIT.name].contains(&param)
         && let Some(other) = own_ways.filter(|other| other.name != param).find(is_given)
     {
         return Some(format!("a run without {}", other.name));
