@@ -3,11 +3,13 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
 use crate::advise::AdviseArgs;
 use crate::advise::recorder::RecordArgs;
-use crate::compare::suite::BUILT_IN;
+use crate::compare::suite::{self, BUILT_IN};
+use crate::escape::shell_line;
 use crate::measure::CoreSet;
 use crate::notes::NOTES;
 use crate::report::style::Style;
@@ -29,17 +31,29 @@ Examples:
   Show the parameters of a benchmark:
     dovetail-bench requests --help
   Run eleven experiments on how Redis works, and write notes.html:
-    dovetail-bench notes
+    dovetail-bench notes";
 
+const SERVERS: &str = "\
 The benchmarks use the dovetail-server next to this program, or a built-in copy if there is none. \
 Other servers, called peers, are found in PATH and in the subdirectories of $DOVETAIL_PEERS.";
 
+/// The order of each help. `before-help` has the examples.
+const LAYOUT: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
+
 /// Parses a command line, which begins with the name of the program.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Task, clap::Error> {
-    let matches = command().try_get_matches_from(words)?;
+    let words = Vec::from_iter(words);
+    let matches = command()
+        .try_get_matches_from(&words)
+        .map_err(|error| parameter_as_option(&error, &words).unwrap_or(error))?;
+
     match matches.subcommand() {
         Some((name, rest)) if !Task::has_subcommand(name) => {
             let mut args = CompareArgs::from_arg_matches(rest)?;
+            // Some sections have the name of a benchmark, which would otherwise run after the whole suite.
+            let sections = suite::section_names(name);
+            let chosen = args.params.extract_if(.., |word| sections.contains(word));
+            args.names.extend(chosen);
             args.params.insert(0, name.to_owned());
             Ok(Task::Compare(Box::new(args)))
         }
@@ -47,10 +61,31 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Task, c
     }
 }
 
+/// A better error for a parameter that is written as the server takes it: `--poller epoll`. `None` for any other error.
+fn parameter_as_option(error: &clap::Error, words: &[OsString]) -> Option<clap::Error> {
+    let task = words.get(1)?.to_str()?;
+    let takes_parameters = task == "compare" || !Task::has_subcommand(task);
+    let option = error.get(ContextKind::InvalidArg)?.to_string();
+    let name = option.strip_prefix("--")?;
+    if error.kind() != ErrorKind::UnknownArgument || !takes_parameters || !suite::is_parameter(name)
+    {
+        return None;
+    }
+
+    let mut texts = words.iter().filter_map(|word| word.to_str());
+    let word = texts.find(|word| word.split('=').next() == Some(&option))?;
+    let joined = word.split_once('=').map(|(_, value)| value);
+    let value = joined.or(texts.next().filter(|next| !next.starts_with("--")));
+    let parameter = shell_line(&[format!("{name}={}", value.unwrap_or("VALUE"))]);
+    let message = format!("'{name}' is a parameter, and has no dashes: write {parameter}\n");
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, message))
+}
+
 /// Each benchmark and suite is a subcommand, which is short for `compare` with its name.
 fn command() -> Command {
     let titles = benchmarks::all().map(|benchmark| (benchmark.name, benchmark.title));
-    let named = titles.chain(BUILT_IN).map(|(name, title)| {
+    let of_suites = BUILT_IN.map(|suite| (suite.name, suite.title));
+    let named = titles.chain(of_suites).map(|(name, title)| {
         Command::new(name)
             .about(title)
             .hide(!benchmarks::is_main(name))
@@ -60,31 +95,42 @@ fn command() -> Command {
     Task::augment_subcommands(Command::new("dovetail-bench").subcommands(named))
         .version(env!("CARGO_PKG_VERSION"))
         .about(ABOUT)
-        .after_help(EXAMPLES)
+        .before_help(EXAMPLES)
+        .after_help(SERVERS)
+        .help_template(LAYOUT)
         .max_term_width(100)
         .subcommand_required(true)
         .arg_required_else_help(true)
 }
 
-/// Completes the subcommand of a benchmark or suite. Its help begins with its parameters.
+/// Completes the subcommand of a benchmark or suite with the options of `compare`, and with its own help.
 fn with_parameters(command: Command) -> Command {
-    let about = list::description(command.get_name()).unwrap_or_else(|error| error.to_string());
-    let params = "Parameters from above. Separate several values with commas to measure each";
+    let title = command.get_about().cloned().unwrap_or_default();
+    let help = list::help(command.get_name()).unwrap_or_else(|error| error.to_string());
     CompareArgs::augment_args(command)
-        .about(about)
-        .mut_arg("params", |arg| arg.help(params))
+        .about(title)
+        .before_help(help)
+        .help_template(LAYOUT)
+        .mut_arg("params", |arg| arg.help("Parameters with their values"))
 }
 
 /// The subcommands besides the benchmarks and suites.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// Record the keys and the traffic of a running Redis, Valkey or Dovetail, for workload=FILE
+    #[command(help_template = LAYOUT, before_help = "Example:\n  dovetail-bench record redis://localhost:6379 app.txt")]
     Record(Box<RecordArgs>),
     /// Run several benchmarks for one report, or show, join and compare the results of earlier runs
+    #[command(help_template = LAYOUT)]
+    #[command(
+        before_help = "Examples:\n  dovetail-bench compare requests memory keys=1M\n  dovetail-bench compare old.json new.json"
+    )]
     Compare(Box<CompareArgs>),
     /// Watch a running Redis, Valkey or Dovetail, and predict how many values must be recomputed with other memory limits and eviction policies
+    #[command(help_template = LAYOUT, before_help = "Example:\n  dovetail-bench advise redis://localhost")]
     Advise(Box<AdviseArgs>),
     /// List the benchmarks, suites, workloads, pollers and servers, or show the parameters of a benchmark or suite
+    #[command(help_template = LAYOUT, before_help = "Examples:\n  dovetail-bench list\n  dovetail-bench list requests")]
     List {
         /// Benchmarks or suites whose parameters to show
         #[arg(conflicts_with_all = ["all", "server", "peers", "urls"])]
@@ -219,6 +265,8 @@ impl CompareArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::escape::words_of;
+    use crate::parameters::parse_parameters;
 
     #[test]
     fn command_line_is_well_formed() {
@@ -239,6 +287,51 @@ mod tests {
             assert!(line.trim_start().starts_with(benchmark.name), "{help}");
         }
         assert!(!help.contains("turnover"), "{help}");
+    }
+
+    fn arguments(line: &str) -> Box<CompareArgs> {
+        match parse(words_of(line).unwrap().into_iter().map(Into::into)) {
+            Ok(Task::Compare(args)) => args,
+            other => panic!("{line}: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn each_help_begins_with_its_usage_and_two_valid_examples() {
+        let names = benchmarks::all().map(|benchmark| benchmark.name);
+        for name in names.chain(BUILT_IN.map(|suite| suite.name)) {
+            let help = help(&format!("dovetail-bench {name} --help"));
+            let lines = Vec::from_iter(help.lines());
+            assert!(lines[2].starts_with("Usage: "), "{help}");
+            assert!(lines.len() <= 150 && lines[5] != lines[6], "{help}");
+
+            for example in &lines[5..7] {
+                let args = arguments(example);
+                let params = parse_parameters(args.params[1..].iter().map(String::as_str));
+                suite::invocations(suite::named(name).unwrap(), &params.unwrap()).expect(example);
+            }
+        }
+    }
+
+    #[test]
+    fn word_after_a_suite_chooses_its_section() {
+        let args = arguments("dovetail-bench notes lock server=dovetail");
+        assert_eq!(args.params, ["notes", "server=dovetail"]);
+        assert_eq!(args.names, ["lock"]);
+        assert!(arguments("dovetail-bench requests lock").names.is_empty());
+    }
+
+    #[test]
+    fn parameter_with_dashes_gets_the_right_form() {
+        for (line, part) in [
+            ("pollers --poller epoll,poll", "write poller=epoll,poll\n"),
+            ("compare requests --clients=5", "write clients=5\n"),
+            ("requests --keys --rounds 1", "write keys=VALUE\n"),
+            ("requests --round 1", "'--rounds'"),
+        ] {
+            let error = help(&format!("dovetail-bench {line}"));
+            assert!(error.contains(part), "{error}");
+        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! `dovetail-bench list`: prints the available benchmarks and their parameters.
+//! `dovetail-bench list`: prints the available benchmarks and their parameters. It also makes the help of each.
 
 use anyhow::Result;
 
 use crate::benchmarks::{CATALOG, INTERNAL, MAIN};
 use crate::compare::suite::{self, BUILT_IN, Invocation};
 use crate::load::workload;
-use crate::parameters::{Parameters, texts_of, values_of};
+use crate::parameters::{Parameter, Parameters, texts_of, values_of};
 use crate::plugins;
 use crate::report::print_text;
 use crate::server::Programs;
@@ -28,8 +28,8 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
             line(kind, benchmark.name, benchmark.title);
         }
     }
-    for (name, title) in BUILT_IN {
-        line("suite", name, title);
+    for suite in BUILT_IN {
+        line("suite", suite.name, suite.title);
     }
 
     line("workloads", &workload::names().join(" "), "");
@@ -44,7 +44,7 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
     }
 
     print_text(
-        "\n`dovetail-bench NAME` runs a benchmark or suite, and `NAME --help` shows its parameters.\n\
+        "\n`dovetail-bench NAME` runs a benchmark or suite, and `list NAME` shows all its parameters.\n\
         `dovetail-bench record` records the traffic of your application, for workload=FILE.",
     );
     Ok(())
@@ -58,10 +58,57 @@ pub(crate) fn parameters(names: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Describes a benchmark, or each section of a suite, with its parameters and their default values.
-pub(crate) fn description(name: &str) -> Result<String> {
-    let invocations = suite::invocations(suite::named(name)?, &Parameters::new())?;
-    Ok(Vec::from_iter(invocations.iter().map(describe)).join("\n\n"))
+/// The part of the help of a benchmark or suite that stands between its usage and the options.
+pub(crate) fn help(name: &str) -> Result<String> {
+    let invocations = invocations_of(name)?;
+    let (examples, text, details) = match BUILT_IN.iter().find(|suite| suite.name == name) {
+        Some(suite) => (suite.examples, suite.text, sections(&invocations)),
+        None => {
+            let benchmark = invocations[0].benchmark;
+            let parameters = own_parameters(&invocations[0]);
+            (benchmark.examples, benchmark.text, parameters)
+        }
+    };
+
+    let example = |arguments: &str| {
+        format!(
+            "  {}",
+            format!("dovetail-bench {name} {arguments}").trim_end()
+        )
+    };
+    Ok(format!(
+        "Examples:\n{}\n\n{text}\n\n{details}\n\n`dovetail-bench list {name}` shows all parameters, also those that choose servers and \
+         backends.",
+        examples.map(example).join("\n")
+    ))
+}
+
+fn invocations_of(name: &str) -> Result<Vec<Invocation>> {
+    suite::invocations(suite::named(name)?, &Parameters::new())
+}
+
+fn sections(invocations: &[Invocation]) -> String {
+    let mut lines = vec!["Sections. Name some to run only those:".to_owned()];
+    for invocation in invocations {
+        let title = invocation.entry.title.as_deref().unwrap_or_default();
+        lines.push(parameter_line(&invocation.section_name(), title));
+    }
+    lines.join("\n")
+}
+
+fn own_parameters(invocation: &Invocation) -> String {
+    let heading =
+        "Parameters, with their defaults. Separate several values with commas to measure each:";
+    let mut lines = vec![heading.to_owned()];
+    lines.extend(server_lines(invocation));
+    let own = invocation.benchmark.params.iter();
+    lines.extend(own.map(|param| declared_line(invocation, param)));
+    lines.join("\n")
+}
+
+/// Describes a benchmark, or each section of a suite, with all its parameters and their default values.
+fn description(name: &str) -> Result<String> {
+    Ok(Vec::from_iter(invocations_of(name)?.iter().map(describe)).join("\n\n"))
 }
 
 fn describe(invocation: &Invocation) -> String {
@@ -72,19 +119,9 @@ fn describe(invocation: &Invocation) -> String {
         "{name}: {title}; rounds: {rounds}\n{text}\n\nParameters, with their defaults:"
     )];
 
-    for param in benchmark.parameters() {
-        let values = values_of(&invocation.params, param.name).join(",");
-        let allowed = param.allowed_names();
-        let help = if allowed.is_empty() || allowed.join(",") == values {
-            param.help.to_owned()
-        } else {
-            format!("{} ({})", param.help, allowed.join(", "))
-        };
-        lines.push(parameter_line(&format!("{}={values}", param.name), &help));
-    }
-
-    let of_servers = texts_of(&invocation.server_parameters());
-    lines.extend(of_servers.iter().map(|text| format!("  {text}")));
+    let declared = benchmark.parameters().into_iter();
+    lines.extend(declared.map(|param| declared_line(invocation, param)));
+    lines.extend(server_lines(invocation));
     if benchmark.has_servers() {
         lines.push(format!("\n{}", variants::help()));
     }
@@ -100,6 +137,23 @@ fn describe(invocation: &Invocation) -> String {
         lines.push(parameter_line(&default, &help));
     }
     lines.join("\n")
+}
+
+fn declared_line(invocation: &Invocation, param: &Parameter) -> String {
+    let values = values_of(&invocation.params, param.name).join(",");
+    let allowed = param.allowed_names();
+    let help = if allowed.is_empty() || allowed.join(",") == values {
+        param.help.to_owned()
+    } else {
+        format!("{} ({})", param.help, allowed.join(", "))
+    };
+    parameter_line(&format!("{}={values}", param.name), &help)
+}
+
+/// The default values of the parameters that choose servers.
+fn server_lines(invocation: &Invocation) -> Vec<String> {
+    let texts = texts_of(&invocation.server_parameters());
+    texts.iter().map(|text| format!("  {text}")).collect()
 }
 
 /// Puts `help` into the second column, or below the parameter if either is too long for that.

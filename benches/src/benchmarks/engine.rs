@@ -25,6 +25,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Microbenchmark of the engine, without sockets",
     text: "The engine runs in-process, and gets requests as it would from a poller: one pipeline per client in each \
         event loop iteration.",
+    examples: ["", "workload=get pipeline=16 passes=1"],
     params: parameters![
         WORKLOAD
             .with_default("ping,get,set,incr,mset10,mget10,mixed80:20")

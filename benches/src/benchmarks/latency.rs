@@ -26,6 +26,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         which a request is due, so there is no coordinated omission. Where a server is saturated, its queue grows \
         without end, and the latency depends on the length of the measurement. A percentile is left out unless ten \
         samples lie beyond it.",
+    examples: ["", "rate=10k,50k,100k"],
     params: parameters![
         WORKLOAD,
         RATE.with_help("offered load in requests per second; by default a ladder up to saturation"),

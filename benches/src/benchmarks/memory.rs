@@ -24,6 +24,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     text: "Each server is filled with keys of one type and size (shape). Key names have 16 bytes. Collections and JSON \
         documents get fewer keys, so that the dataset is about as large as with strings. With `tracking`, clients then read all \
         keys with CLIENT TRACKING ON, and the further growth is shown per tracked key.",
+    examples: ["", "shape=str16,hash10x16,zset1000 keys=1M"],
     params: parameters![SHAPE, KEYS, TRACKING, CORES,],
     rounds: 1,
     measure: |round| {

@@ -20,6 +20,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Throughput and CPU time per request",
     text: "Closed loop over TCP: each connection sends its next pipeline when the previous one is answered. All keys \
         are preloaded.",
+    examples: ["", "workload=get,set pipeline=1,16"],
     params: parameters![
         WORKLOAD,
         CLIENTS,

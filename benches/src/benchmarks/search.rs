@@ -24,6 +24,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "search",
     title: "Search over hashes: indexing and queries",
     text: "Each hash has one of 1,000 tags, a sortable number, and a text of 20 terms. A query returns ten hashes.",
+    examples: ["", "server=dovetail keys=1M phase=create,scan"],
     params: parameters![
         PHASE,
         KEYS.with_default("100k").within(10_000.0, 1e8),

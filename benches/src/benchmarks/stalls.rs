@@ -28,6 +28,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Longest stalls: rehashing, snapshots, large JSON documents",
     text: "One client writes in batches, and another sends a GET with each batch. A stall is the CPU time of the \
         server's main thread until both have their replies.",
+    examples: ["", "during=snapshot keys=1M bytes=100 snapshot=fork,slices"],
     params: parameters![
         DURING,
         KEYS,

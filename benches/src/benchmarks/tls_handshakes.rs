@@ -23,6 +23,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "TLS: handshakes and memory per connection",
     text: "TLS 1.3 with the same certificate and cipher suite for all servers. A resumed handshake uses a session \
         ticket.",
+    examples: ["", "server=dovetail --rounds 1"],
     params: parameters![
         TEST,
         HANDSHAKES.unless(TEST, &[Test::Idle]),

@@ -6,6 +6,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::common::CORES;
+use super::eviction::checked_policy;
 use crate::load::{Client, Request, SET};
 use crate::measure::Process;
 use crate::parameters::{Only, Parameter, Role, Scenario, parameters};
@@ -18,6 +19,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Keys that a full cache holds over time",
     text: "New keys are written to a cache until it is full, and then until they have replaced its contents several \
         times. The number of keys is read throughout. Every server may use the same memory beyond what it takes when empty.",
+    examples: ["", "bytes=1,200 ttl=0,86400 policy=allkeys-lru"],
     params: parameters![BYTES, TTL, POLICY, MEMORY, TURNOVERS, CORES,],
     rounds: 1,
     measure: |round| {
@@ -44,7 +46,8 @@ const TTL: Parameter<u32> = Parameter::new(
 )
 .within(0.0, 1e9);
 const POLICY: Parameter<&str> =
-    Parameter::new("policy", "allkeys-lru", "the value of maxmemory-policy");
+    Parameter::new("policy", "allkeys-lru", "the value of maxmemory-policy")
+        .checked_by(|text| checked_policy(text, ""));
 const MEMORY: Parameter<u64> =
     Parameter::new("memory", "5M", "the memory for keys, in bytes").within(1e5, 1e11);
 const TURNOVERS: Parameter<u32> = Parameter::new(

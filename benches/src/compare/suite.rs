@@ -17,10 +17,30 @@ use crate::sweep;
 /// The suite with the most important results of all benchmarks.
 pub(crate) const REPORT: &str = "report";
 
-/// The names and titles of the suites that need no file.
-pub(crate) const BUILT_IN: [(&str, &str); 2] = [
-    (NOTES, "Eleven experiments on how Redis works"),
-    (REPORT, "Dovetail beside Redis and Valkey"),
+/// A suite that needs no file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BuiltIn {
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) text: &'static str,
+    /// The arguments of the two examples in its help.
+    pub(crate) examples: [&'static str; 2],
+}
+
+pub(crate) const BUILT_IN: [BuiltIn; 2] = [
+    BuiltIn {
+        name: NOTES,
+        title: "Eleven experiments on how Redis works",
+        text: "Measures each lesson on this machine, and writes notes.html with its explanation, chart and tables. That takes \
+            about five minutes, or twice as long if Redis or Valkey is installed and runs alongside.",
+        examples: ["", "lock server=dovetail"],
+    },
+    BuiltIn {
+        name: REPORT,
+        title: "Dovetail beside Redis and Valkey",
+        text: "Repeats the measurements of docs/results.md on this machine, and writes compare.html. That takes about half an hour.",
+        examples: ["", "strings memory server=dovetail,redis"],
+    },
 ];
 
 /// A section of a suite. A missing name, title or text is taken from its benchmark.
@@ -75,6 +95,17 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     }
     let servers = benchmarks::named(name).map_or("", |benchmark| benchmark.servers);
     Ok(vec![entry(&format!("{name} {servers}"))])
+}
+
+/// The names of the sections of the built-in suite `name`. A benchmark has none.
+pub(crate) fn section_names(name: &str) -> Vec<String> {
+    let entries = named(name).into_iter().flatten();
+    entries.filter_map(|entry| entry.name).collect()
+}
+
+/// Whether `name` is a parameter of any benchmark.
+pub(crate) fn is_parameter(name: &str) -> bool {
+    benchmarks::all().any(|benchmark| understands(benchmark, name))
 }
 
 /// The error message for a command line that names no benchmark. It lists those that accept all of `params`.
@@ -300,9 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn suite_file_of_the_data_types_is_valid() {
-        let entries = serde_json::from_str(include_str!("../../suites/types.json")).unwrap();
-        invocations(entries, &Parameters::new()).unwrap();
+    fn suite_files_are_valid() {
+        for text in [
+            include_str!("../../suites/types.json"),
+            include_str!("../../suites/survey.json"),
+        ] {
+            invocations(serde_json::from_str(text).unwrap(), &Parameters::new()).unwrap();
+        }
     }
 
     #[test]
@@ -405,6 +440,9 @@ mod tests {
                 "size=1M keys=5",
                 "give either 'size' or 'keys'",
             ),
+            ("eviction", "policy=s3-fifo", " s3fifo, "),
+            ("eviction", "policy=ttl", "volatile-ttl"),
+            ("turnover", "policy=lru", "allkeys- or volatile- with lru, "),
             ("memory", "shape=round", "known are str16, "),
             ("replication", "delay=201", "is not a number from 0 to 200"),
         ] {

@@ -29,7 +29,7 @@ impl Published {
     /// Reads the published sections of `report`, in the order of that suite.
     pub(super) fn read_report(root: &Path) -> Result<Vec<Self>> {
         let mut sections = Vec::new();
-        for name in report_sections()? {
+        for name in suite::section_names(REPORT) {
             sections.extend(Self::read(root, &name)?);
         }
         Ok(sections)
@@ -64,7 +64,7 @@ fn split(run: &Record) -> Result<Vec<Record>> {
         "nobody could repeat these results, because no commit has their code: commit your changes, build, and measure again"
     );
 
-    let known = report_sections()?;
+    let known = suite::section_names(REPORT);
     let mut records = Vec::new();
     for section in &run.sections {
         let name = &section.name;
@@ -96,11 +96,6 @@ fn split(run: &Record) -> Result<Vec<Record>> {
         });
     }
     Ok(records)
-}
-
-fn report_sections() -> Result<Vec<String>> {
-    let entries = suite::named(REPORT)?.into_iter();
-    Ok(entries.filter_map(|entry| entry.name).collect())
 }
 
 fn path_of(root: &Path, section: &str) -> PathBuf {

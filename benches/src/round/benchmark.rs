@@ -19,9 +19,11 @@ pub(crate) struct Benchmark {
     pub(crate) title: &'static str,
     /// A description of the benchmark, for its users.
     pub(crate) text: &'static str,
-    /// The parameters that the benchmark accepts, apart from those that choose servers.
+    /// The arguments of the two examples in its help.
+    pub(crate) examples: [&'static str; 2],
+    /// The parameters that its help shows, apart from those that choose servers.
     pub(crate) params: &'static [Parameter],
-    /// Further lists of parameters. Of several with one name, the first counts, so `params` can change a default.
+    /// Further lists of parameters, which only `list` shows. Of several with one name, the first counts, so `params` can change a default.
     pub(crate) shared: &'static [&'static [Parameter]],
     /// The default number of rounds.
     pub(crate) rounds: u32,
@@ -70,6 +72,7 @@ impl Benchmark {
         name: "",
         title: "",
         text: "",
+        examples: [""; 2],
         params: &[],
         shared: &[],
         rounds: 1,

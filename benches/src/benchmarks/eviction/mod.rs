@@ -58,6 +58,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Which eviction policy for which need",
     text: "A client reads cache entries, and stores each one that it misses. It also has permanent keys, which it cannot \
         recompute. All servers get the same request rate and the same maxmemory.",
+    examples: ["", "workload=app.txt 'evictable=page:*'"],
     params: parameters![
         POLICY,
         WORKLOAD.instead_of(TRACE),
@@ -65,6 +66,8 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         TRACE,
         SHARE,
         LIMIT,
+    ],
+    shared: &[parameters![
         WITH_TTL.only_without(WORKLOAD),
         TTLS.only_without(WORKLOAD),
         PERMANENT.only_without(WORKLOAD),
@@ -85,7 +88,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         SKEW,
         TRACE_REQUESTS.only_without(WORKLOAD),
         CORES,
-    ],
+    ]],
     rounds: 6,
     measure: round,
     servers: "server=dovetail",
@@ -100,7 +103,12 @@ const POLICY: Parameter<&str> = Parameter::list(
     "policy",
     "",
     "values of maxmemory-policy, with or without allkeys-, or all; default: six classic ones, three modern ones, and yours",
-);
+)
+.checked_by(|text| match text {
+    "all" => Ok(text.to_owned()),
+    _ if is_directive_value(text) => checked_policy(text, ""),
+    _ => checked_policy(text, Scope::AllKeys.prefix()),
+});
 const SHARE: Parameter<Option<f64>> = Parameter::new(
             "share",
             "",
@@ -498,6 +506,22 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
 pub(crate) fn is_directive_value(policy: &str) -> bool {
     let prefixes = ["allkeys-", "volatile-", "noeviction"];
     prefixes.iter().any(|prefix| policy.starts_with(prefix))
+}
+
+/// Returns `text` if `prefix` and it make a value of `maxmemory-policy`.
+pub(super) fn checked_policy(text: &str, prefix: &str) -> Result<String> {
+    let all = maxmemory_policies(plugins::backends().eviction_policies());
+    let whole = format!("{prefix}{text}");
+    if all.iter().any(|name| name.eq_ignore_ascii_case(&whole)) {
+        return Ok(text.to_owned());
+    }
+
+    let [for_all, volatile] = [Scope::AllKeys, Scope::Volatile].map(Scope::prefix);
+    let algorithms = all.iter().filter_map(|name| name.strip_prefix(for_all));
+    bail!(
+        "unknown policy '{text}'; known are {NO_EVICTION}, volatile-ttl, and {for_all} or {volatile} with {}",
+        Vec::from_iter(algorithms).join(", ")
+    );
 }
 
 /// How many policies a run with these parameters compares, at most.

@@ -29,6 +29,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Mass expiry",
     text: "While the keys expire, one client sends GETs of a key without a TTL, in a closed loop. Times are seconds \
         after the last expire time; the figure over time shows the median round.",
+    examples: ["", "expiry-cycle=ordered,sampled"],
     params: parameters![JITTER, KEYS, FIELDS, BYTES, SECONDS, CORES,],
     rounds: 5,
     measure: round,

@@ -128,6 +128,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Trace-driven simulation, in-process, with the policy code of the server. belady is the offline optimum, \
         unless objects have sizes or TTLs. cache is the cache size: a percentage of the working set, a number of \
         objects, or bytes.",
+    examples: ["", "policy=lru,arc,s3fifo trace=web12 cache=1%,3%,10%"],
     params: parameters![
         POLICY,
         BASELINES,

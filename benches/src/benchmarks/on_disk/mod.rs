@@ -25,6 +25,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     text: "Each server gets more data than its memory, and keeps them across kill -9. Values compress to half. CPU time \
         is that of all threads, until background work has ended. Reads, writes and the restart find no file in the \
         page cache.",
+    examples: ["", "data=strings,hashes maxmemory=64M"],
     params: parameters![
         DATA,
         PERSISTENCE,

@@ -34,6 +34,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         many AOF rewrites as the growth of the AOF causes. Throughput is measured in a closed loop. The loss \
         is measured apart, and only for the Dovetail that is built into this program. The power failure is emulated: the \
         server is killed shortly after a save, and its files are cut to what a completed fsync has covered.",
+    examples: ["", "workload=app.txt --dir /data"],
     params: parameters![
         WORKLOAD,
         PERIOD,

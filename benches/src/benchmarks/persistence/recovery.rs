@@ -23,6 +23,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         (aof), or from an AOF that is rewritten with an RDB preamble (hybrid): before its first rewrite, and right \
         after it. A snapshot is the same in both cases. All rows have the same data, and every key is checked. The \
         files are in the page cache.",
+    examples: ["", "persistence=aof,hybrid restart=after-rewrite"],
     params: parameters![
         PERSISTENCE,
         RESTART,

@@ -24,6 +24,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Clients write to random keys during a whole cycle: a quiet period, and then BGSAVE, or BGREWRITEAOF if the \
         server has an AOF. The latency is that of a client that sends a GET every 0.5 ms. CPU times include all threads \
         and child processes; that of a snapshot is what it adds to the quiet period's.",
+    examples: ["", "snapshot=fork,slices rate=0,25k,100k keys=5M"],
     params: parameters![
         SIZE,
         KEYS,

@@ -27,6 +27,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Which poller for which load",
     text: "Each load runs in a closed loop over TCP, on new servers that take short turns. The reference is a null responder with a thread \
         per connection.",
+    examples: ["", "poller=epoll,poll load=busy clients=1,100,1k"],
     params: parameters![
         LOAD,
         PRESET_WORKLOAD,

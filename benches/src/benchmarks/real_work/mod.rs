@@ -37,6 +37,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Application workloads",
     text: "Job queues, rate limiters, sessions and caches, in a closed loop. An operation is one unit of an application's \
         work, such as a job or a page view, and can consist of several commands. Every reply is checked.",
+    examples: ["", "workload=bullmq,limit-lua pipeline=1"],
     params: parameters![
         WORKLOAD,
         PIPELINE.with_default("1,16"),

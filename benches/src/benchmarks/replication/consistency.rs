@@ -43,6 +43,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Clients of all three servers record their operations while the primary is cut off, killed or paused, and \
         a replica replaces it. The checker porcupine-rs then searches for an order in which a single server could have \
         given all replies (linearizability). A time line shows the operations for which there is none.",
+    examples: ["", "ack=async,quorum --rounds 1"],
     params: parameters![
         ACK.with_default("async,wait,quorum,lease,all"),
         FAULT,

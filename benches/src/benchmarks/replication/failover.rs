@@ -33,6 +33,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "A primary with two replicas is killed or paused, and all times count from then. The downtime ends when a \
         write succeeds for a client that asks three sentinels for the address. An outside link has no sentinels: after \
         `down-after`, the benchmark promotes a follower and writes to it.",
+    examples: ["", "down-after=500,1k,2k parallel=yes"],
     params: parameters![DOWN_AFTER, FAULT, ACK, PARALLEL, CORES],
     rounds: 5,
     measure: |round| {

@@ -26,6 +26,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Two clients compete for each lock with SET NX PX, and sometimes work for longer than its TTL. The holder \
         checks its token with GET and pauses. Then it deletes the lock if the token was its own (get-del), or runs a \
         script that compares and deletes in one step (script).",
+    examples: ["", "pause=0,1,2,4 ttl=10 work=12"],
     params: parameters![RELEASE, PAUSE, TTL, WORK, LOCKS, SECONDS, CORES,],
     rounds: 5,
     measure: |round| {

@@ -41,6 +41,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
         primary themselves. With log, replicas follow Dovetail's replication log, whose broker is emulated unless \
         `broker` names a real one. `delay` does not apply to an outside link, which has replicas and a measured loss only \
         if a server can follow it. With LINK+MODE, a write is acknowledged when the link has it.",
+    examples: ["", "workload=get:8+set:2 bytes=1k delay=0.25"],
     params: parameters![
         ACK.with_default("all"),
         PRESET_WORKLOAD,

@@ -25,6 +25,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     title: "Full and partial resyncs",
     text: "A new replica gets a full resync. Then it is disconnected, misses a part of the replication stream, and \
         reconnects. A proxy counts the bytes that the primary sends until the replica has caught up.",
+    examples: ["", "keys=1M missed=10M backlog=1M,4M,16M,64M"],
     params: parameters![
         KEYS,
         BYTES_OR_RANGE,

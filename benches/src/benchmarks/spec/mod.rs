@@ -31,6 +31,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
     text: "Each scenario is read from its file and sent by our load generator, in a closed loop. All servers get the same \
         data and the same requests. A measurement is much shorter than the minutes that the specification asks for, \
         and large datasets are scaled down, so the values are not those of memtier_benchmark.",
+    examples: ["suites=FOLDER", "suites=FOLDER group=hash,set --rounds 5"],
     params: parameters![
         SUITES,
         TEST,

@@ -26,6 +26,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Tiered storage: more data than memory",
     text: "Incompressible strings under keys of 16 bytes. A server with a cold store gets maxmemory; one without keeps \
         everything in memory. The raw disk is measured with direct I/O, as a baseline.",
+    examples: ["", "cold=none,log,memory"],
     params: parameters![
         PHASE,
         KEYS.with_default("500k").within(2e3, 4e9),

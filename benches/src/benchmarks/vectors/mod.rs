@@ -27,6 +27,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     title: "Vector search (KNN): recall, CPU time and memory",
     text: "10-nearest-neighbour queries. HNSW graphs are built with EF_CONSTRUCTION 200. The curves have a measured point \
         for each EF; the CPU time at the target recall is interpolated between two of them.",
+    examples: ["", "index=hnsw,flat M=8,16,32 keys=20k"],
     params: parameters![
         TYPE,
         INDEX,
