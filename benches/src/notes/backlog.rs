@@ -23,8 +23,9 @@ pub(super) static LESSON: Lesson = Lesson {
          does.",
         "A **replica** is a second server that keeps a copy of the data. The main server, the **primary**, streams \
          every write to it. To make a server a replica, send it `REPLICAOF host port` with the address of the \
-         primary. It then replaces its own data with the primary's. The primary also keeps the most recent writes in \
-         a buffer of fixed size, the **backlog**.",
+         primary. It then replaces its own data with the primary's. The primary lists its replicas, and how far each \
+         has got, in the reply to `INFO replication`. It also keeps the most recent writes in a \
+         buffer of fixed size, the **backlog**.",
         "When a replica reconnects, it says how far it got. If the backlog still holds everything after that point, \
          the primary sends just those writes: a **partial resync**. Otherwise it must send a snapshot of all the data: \
          a **full resync**.",

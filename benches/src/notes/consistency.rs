@@ -3,7 +3,6 @@
 use anyhow::Result;
 
 use super::demonstrations::partition;
-use super::peers::variant;
 use super::{Exercise, Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::modes::{LAG, LATENCY, LOST};
 use crate::record::Row;
@@ -109,7 +108,10 @@ const MODES: [(&str, &str); 4] = [
 
 fn timeline(results: &Results<'_>) -> Lanes {
     let group = |(ack, title): (&str, &str)| {
-        let rows = results.0.iter().filter(|row| variant(row) == ack);
+        let rows = results
+            .0
+            .iter()
+            .filter(|row| row.settings.given("ack") == Some(ack));
         LaneGroup {
             title: title.to_owned(),
             lanes: rows.filter_map(lane).collect(),

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 
-use super::peers::variant;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict};
 use crate::benchmarks::eviction::{
     EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, HIT_RATIO, KEYS_AT_END, REFUSED, WITH_TTL,
@@ -25,8 +24,8 @@ pub(super) static LESSON: Lesson = Lesson {
          fetches the value from a slower database and stores it. The share of lookups that find their value is the \
          **hit ratio**.",
         "When the data reaches the limit `maxmemory`, a policy decides what happens. `noeviction`, the default, \
-         refuses the write. The `allkeys` policies **evict** (delete) some other key to make room. The `volatile` \
-         policies do too, but only consider keys that have a TTL.",
+         refuses the write, while reads and deletions go on. The `allkeys` policies **evict** (delete) some other \
+         key to make room. The `volatile` policies do too, but only consider keys that have a TTL.",
         "The second half of the name says which key goes: the least recently used (`lru`), a `random` one, or the one \
          closest to expiring (`ttl`). Redis's `lru` is an **approximated LRU**. Keeping all keys in the order of \
          their use would cost memory, so it samples five keys at a time, and evicts the least recently used one that \
@@ -107,7 +106,7 @@ fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
         "100" => "All keys have a TTL".to_owned(),
         share => format!("Only {share} % of the keys have a TTL"),
     };
-    let mut bar = variant(row).to_owned();
+    let mut bar = row.settings.given("policy")?.to_owned();
     if row.get(REFUSED)? > 0.0 {
         bar += " (refuses writes)";
     }

@@ -19,7 +19,8 @@ pub(super) static LESSON: Lesson = Lesson {
     explanation: &[
         "Suppose that an application caches 50,000 pages at noon, each with a **time to live** (TTL) of one hour. At \
          one o'clock, they all expire at once. The server must find and delete them to get its memory back. The one \
-         thread that runs commands also does this work, so every client waits meanwhile.",
+         thread that runs commands also does this work, so every client waits meanwhile. A stall of 25 ms is enough to \
+         make clients with a timeout of 10 ms give up and disconnect.",
         "Redis finds expired keys by **sampling**. Ten times a second, the server checks 20 keys that have a TTL, and \
          deletes the expired ones. If more than a tenth of them had expired, there are probably many more, so it \
          checks another 20. It keeps going for up to 25 ms. Before version 6, Redis chose the keys at random, and the \
@@ -126,7 +127,7 @@ fn lane(row: &Row) -> Option<Lane> {
     let stall = rounded(*row.rounds(STALL).get(round)?);
     let during_expiry = intervals.filter(|interval| interval.end_second >= 0.0);
     Some(Lane {
-        name: backend_name(row),
+        name: backend_name(row, "expiry-cycle"),
         outcome: format!("longest wait: {} ms", longest_wait(row)?),
         remark: format!("server CPU: {stall} ms"),
         segments: vec![Segment::new(

@@ -22,8 +22,8 @@ pub(super) static LESSON: Lesson = Lesson {
          called **sentinels** do this. Each sends the primary a `PING` every second. When it has had no reply for a set \
          time, `down-after-milliseconds`, it suspects that the primary is down.",
         "One sentinel could be wrong, for example because its own network is broken. So several must agree. They then \
-         elect a leader, which promotes one replica to be the new primary. Clients ask the sentinels for the new \
-         address.",
+         elect a leader, which promotes one replica to be the new primary. The leader then points the other \
+         replicas at it, with `REPLICAOF`. Clients ask the sentinels for the new address.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-failover.svg"),
     listing: None,

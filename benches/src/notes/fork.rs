@@ -79,7 +79,7 @@ pub(super) static LESSON: Lesson = Lesson {
         y_title: "extra memory, MB",
         log_x: false,
         log_y: false,
-        name: backend_name,
+        name: |row| backend_name(row, "snapshot"),
         marks: &[],
     },
     table: &[EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN, DURATION],

@@ -3,7 +3,6 @@
 use anyhow::Result;
 
 use super::demonstrations::aof;
-use super::peers::variant;
 use super::results::rounded;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::period::{SET_CPU, SET_THROUGHPUT};
@@ -108,7 +107,7 @@ fn aof(mode: &str) -> String {
 }
 
 fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
-    let mode = variant(row).trim_prefix("aof-");
+    let mode = row.settings.given("persistence")?.trim_prefix("aof-");
     let group = match results.selected(&aof(mode)).find_map(|row| row.get(LOST)) {
         Some(lost) => format!("{mode}: {} writes lost", rounded(lost)),
         None => mode.to_owned(),

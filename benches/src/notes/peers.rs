@@ -66,17 +66,12 @@ fn readable(name: &str, kind: &Kind) -> String {
     }
 }
 
-/// Like [`server_name`], and for Dovetail with the backend that is compared: `Dovetail, epoll`.
-pub(super) fn backend_name(row: &Row) -> String {
-    match variant(row) {
-        backend if row.kind != Kind::Peer && !backend.is_empty() => format!("Dovetail, {backend}"),
+/// Like [`server_name`], and for Dovetail with its value of the compared `setting`: `Dovetail, epoll`.
+pub(super) fn backend_name(row: &Row, setting: &str) -> String {
+    match row.settings.given(setting) {
+        Some(backend) if row.kind != Kind::Peer => format!("Dovetail, {backend}"),
         _ => server_name(row),
     }
-}
-
-/// The value of the setting that a lesson compares, which is the first of a row.
-pub(super) fn variant(row: &Row) -> &str {
-    row.settings.pairs().next().unwrap_or_default().1
 }
 
 #[cfg(test)]
@@ -107,8 +102,8 @@ mod tests {
 
     #[test]
     fn servers_are_named_as_people_name_them() {
-        let name = |system| backend_name(&row("", system, "", &[]));
-        let names = ["redis-7.0.15 ack=wait", "redis-fork", "poller=poll"].map(name);
+        let name = |system| backend_name(&row("", system, "", &[]), "poller");
+        let names = ["redis-7.0.15 ack=wait", "redis-fork", "hz=5 poller=poll"].map(name);
         assert_eq!(names, ["Redis 7.0", "redis-fork", "Dovetail, poll"]);
     }
 }

@@ -73,7 +73,7 @@ pub(super) static LESSON: Lesson = Lesson {
         y_title: "CPU time per request, microseconds",
         log_x: true,
         log_y: true,
-        name: backend_name,
+        name: |row| backend_name(row, "poller"),
         marks: &[(1024.0, "select stops at 1,024")],
     },
     table: &[CPU],

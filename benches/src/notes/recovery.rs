@@ -3,7 +3,6 @@
 use anyhow::Result;
 
 use super::demonstrations::aof;
-use super::peers::variant;
 use super::{Exercise, Figure, Lesson, Peers, Place, Results, Sizing, Verdict, server_name};
 use crate::benchmarks::persistence::recovery::{CPU, RESTART, SIZE, TIME};
 use crate::record::Row;
@@ -96,7 +95,10 @@ pub(super) static LESSON: Lesson = Lesson {
 
 /// Leaves out the two cases that load the same file as another one, because they would differ only by noise.
 fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
-    let group = match (variant(row), row.scenario.text(RESTART)) {
+    let group = match (
+        row.settings.given("persistence")?,
+        row.scenario.text(RESTART),
+    ) {
         ("rdb", "before-rewrite") => "Snapshot (RDB)",
         ("aof", "before-rewrite") => "AOF with every write",
         ("aof", "after-rewrite") => "AOF rewritten as commands",

@@ -199,7 +199,7 @@ pub(crate) fn of_rows(section: &Section, rows: &[Row]) -> Vec<Block> {
 }
 
 /// The caption of a comparison: the metric, the number of rounds, and the level of the confidence intervals.
-fn caption(comparison: &Comparison) -> String {
+pub(super) fn caption(comparison: &Comparison) -> String {
     let mut text = capital(&comparison.label);
     if comparison.is_higher_better() {
         text.push_str(", higher is better");

@@ -237,18 +237,26 @@ impl Comparison {
     /// A table with a line for each scenario and a column for each system. If there are enough rounds,
     /// the first columns name the best system, and compare Dovetail with the best peer (above 1, Dovetail is better).
     pub(crate) fn to_table(&self) -> Table {
+        self.table(self.lines.iter().any(|line| self.speedup(line).is_some()))
+    }
+
+    /// Like [`Self::to_table`], for variants of Dovetail of which none stands for it, so that a speedup would mislead.
+    pub(crate) fn to_table_without_speedup(&self) -> Table {
+        self.table(false)
+    }
+
+    fn table(&self, has_speedup: bool) -> Table {
         let systems = self.system_names();
         let has_verdict = self.lines.iter().any(|line| !self.verdict(line).is_empty());
-        let has_peers = self.lines.iter().any(|line| self.speedup(line).is_some());
         let mut header = vec![""];
         header.extend(has_verdict.then_some("best"));
-        header.extend(has_peers.then_some("speedup"));
+        header.extend(has_speedup.then_some("speedup"));
         header.extend(&systems);
         let mut table = Table::new(&header);
         for line in &self.lines {
             let mut cells = vec![line.scenario.short_name()];
             cells.extend(has_verdict.then(|| self.verdict(line)));
-            cells.extend(has_peers.then(|| self.speedup_text(line).unwrap_or("-".to_owned())));
+            cells.extend(has_speedup.then(|| self.speedup_text(line).unwrap_or("-".to_owned())));
             let scores = systems.iter().map(|system| line.score_of(system));
             cells.extend(scores.map(|score| score.map_or("-".to_owned(), median_text)));
             table.row(cells);

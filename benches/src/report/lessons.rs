@@ -1,7 +1,7 @@
-//! The results of `dovetail-bench notes` as a lecture: a page, a Markdown document, and a summary for the terminal.
+//! The results of `dovetail-bench notes` as a lecture: a page, a Markdown document for each lesson, and a summary for the terminal.
 //!
 //! Each lesson has the same parts: the question, the mechanism with its diagram, one chart, the result, the reasons,
-//! its demonstrations, links to the code, the folded method and tables, and an exercise.
+//! its demonstrations, links to the code, and an exercise. Only the page has the method, the tables and the peers' transcripts.
 
 mod practice;
 
@@ -36,6 +36,8 @@ const RESULT: &str = "**Result for Dovetail.**";
 
 /// The path from `docs` to the root of the repository.
 const ROOT_FROM_DOCS: &str = "..";
+/// The folder in `docs` that has the document of each lesson.
+const FOLDER: &str = "lessons";
 
 /// One lesson with its results.
 #[derive(Debug)]
@@ -208,8 +210,7 @@ impl Experiment<'_> {
             .table
             .iter()
             .filter_map(|metric| comparison_by(&rows, &metric.label()));
-        let blocks = comparisons.map(|comparison| blocks::Block::of_comparison(&comparison));
-        let tables = blocks.filter_map(|block| Some((block.caption, block.table?)));
+        let tables = comparisons.map(|one| (blocks::caption(&one), one.to_table_without_speedup()));
         tables.collect()
     }
 
@@ -330,16 +331,30 @@ impl Experiment<'_> {
         }
     }
 
-    /// The lesson for a document in `docs`.
+    /// The path of the lesson's document, from `docs`.
+    pub(crate) fn document_path(&self) -> String {
+        format!("{FOLDER}/{}.md", self.lesson.name)
+    }
+
+    /// The item for the list of all lessons, in a document in `docs`.
+    pub(crate) fn index_item(&self) -> String {
+        let Lesson {
+            title, question, ..
+        } = self.lesson;
+        let (number, path) = (self.number(), self.document_path());
+        format!("{number}. [{title}]({path}). {question}")
+    }
+
+    /// The document of the lesson.
     pub(crate) fn markdown(&self) -> String {
         let lesson = self.lesson;
         let image = |file: &str, alt: &str| {
             let alt = format!("{alt}: {}", lesson.title);
-            format!("<img src=\"figures/{file}\" width=\"760\" alt=\"{alt}\">")
+            format!("<img src=\"../figures/{file}\" width=\"760\" alt=\"{alt}\">")
         };
 
         let mut blocks = vec![
-            format!("## {}", self.heading()),
+            format!("# {}", self.heading()),
             format!("*{}*", lesson.question),
             lesson.explanation.join("\n\n"),
             image(&format!("lesson-{}.svg", lesson.name), "Diagram"),
@@ -351,7 +366,7 @@ impl Experiment<'_> {
             ));
         }
 
-        blocks.push(format!("### The experiment\n\n{}", self.description()));
+        blocks.push(format!("## The experiment\n\n{}", self.description()));
         if let Some((file, _)) = self.chart_file() {
             blocks.extend([image(&file, "Chart"), lesson.caption.to_owned()]);
         }
@@ -363,31 +378,31 @@ impl Experiment<'_> {
             blocks.push(outcome.peers.join(" "));
         }
 
-        let link = |(what, path): &(&str, &str)| format!("- [{what}]({ROOT_FROM_DOCS}/{path})");
-        let links = Vec::from_iter(lesson.code.iter().map(link)).join("\n");
-        blocks.push(format!("### Why\n\n{}", lesson.why.join("\n\n")));
-        blocks.extend(self.demonstrations().map(|block| block.markdown()));
-        blocks.push(format!("### In Dovetail's code\n\n{links}"));
-
         blocks.push(format!(
-            "<details><summary>{FOLDED}</summary>\n\n{}",
-            lesson.method
+            "`dovetail-bench notes {0}` repeats [this run](../notes.md), and writes a page with its method and tables. \
+             <!-- site: [Read that page](../notes.html#{0}). -->",
+            lesson.name
         ));
-        blocks.extend(self.caveats());
-        for (caption, table) in self.tables() {
-            blocks.push(format!("{caption}:\n\n{}", table.markdown().trim_end()));
-        }
-        for (introduction, command) in self.commands() {
-            blocks.push(format!("{introduction}\n\n    {command}"));
-        }
-        blocks.push("</details>".to_owned());
+
+        let link = |(what, path): &(&str, &str)| format!("- [{what}](../{ROOT_FROM_DOCS}/{path})");
+        let links = Vec::from_iter(lesson.code.iter().map(link)).join("\n");
+        blocks.push(format!("## Why\n\n{}", lesson.why.join("\n\n")));
+        // The folded parts of a demonstration are the transcripts of the peers.
+        let unfolded = self
+            .demonstrations()
+            .filter(|block| !matches!(block, Block::Folded(..)));
+        blocks.extend(unfolded.map(|block| block.markdown()));
+        blocks.push(format!("## In Dovetail's code\n\n{links}"));
 
         blocks.extend(
             practice::exercise(&lesson.exercise)
                 .iter()
                 .map(Block::markdown),
         );
-        format!("\n{}\n", blocks.join("\n\n"))
+        if let Some(next) = LESSONS.get(self.number()) {
+            blocks.push(format!("Next: [{}]({}.md)", next.title, next.name));
+        }
+        blocks.join("\n\n") + "\n"
     }
 }
 
@@ -463,12 +478,13 @@ pub(crate) fn conditions(record: &Record) -> Vec<String> {
     let machine = &record.machine;
     let versions = distinct(record.systems.iter().map(|system| system.version.as_str()));
     let mut sentences = vec![format!(
-        "Measured on {} ({}, {} cores, {}) with {}.",
+        "Measured on {} ({}, {} cores, {}) with {}. Source: {}.",
         machine.date(),
         machine.cpu,
         machine.cores,
         machine.operating_system(),
-        versions.join(", ")
+        versions.join(", "),
+        machine.source()
     )];
 
     let loads = record.sections.iter().flat_map(|one| &one.other_load);
@@ -631,6 +647,17 @@ mod tests {
         ] {
             rest = rest.split_once(part).expect(part).1;
         }
+    }
+
+    #[test]
+    fn only_the_page_has_tables_and_they_have_no_speedup() {
+        let record = record(6);
+        let page = overview::page(&record);
+        assert!(page.contains(">best<") && !page.contains(">speedup<"));
+
+        let document = experiments(&record).unwrap()[0].markdown();
+        assert!(document.starts_with("# 10. ") && !document.contains("| --- |"));
+        assert!(document.ends_with("(lock.md)\n"), "{document}");
     }
 
     #[test]

@@ -26,7 +26,8 @@ pub(crate) static DISCOVERY: Demonstration = Demonstration {
     name: "discovery",
     title: "How sentinels find each other",
     text: &[
-        "A sentinel is told only the address of the primary. It finds the other sentinels through **pub/sub**: \
+        "A sentinel is told only the address of the primary. It learns of the replicas from the primary's \
+         `INFO replication`, which lists them. It finds the other sentinels through **pub/sub**: \
          clients can subscribe to a named channel on a server, and get every message that is published there. Each \
          sentinel subscribes to `__sentinel__:hello` on the servers that it watches, and publishes its own address \
          there every two seconds.",

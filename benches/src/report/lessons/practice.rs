@@ -29,7 +29,7 @@ impl Block {
 
     pub(super) fn markdown(&self) -> String {
         match self {
-            Self::Heading(text) => format!("### {text}"),
+            Self::Heading(text) => format!("## {text}"),
             Self::Paragraph(text) => text.clone(),
             Self::Warning(text) => format!("**Warning.** {text}"),
             Self::Terminal(text) => format!("```text\n{text}\n```"),
