@@ -6,8 +6,10 @@ rules:
         actions/attest-build-provenance: ref-pin
         actions/cache: ref-pin
         actions/checkout: ref-pin
+        actions/deploy-pages: ref-pin
         actions/download-artifact: ref-pin
         actions/upload-artifact: ref-pin
+        actions/upload-pages-artifact: ref-pin
         mamba-org/setup-micromamba: ref-pin
         pypa/gh-action-pypi-publish: ref-pin
         "*": hash-pin

@@ -73,12 +73,13 @@ impl Entry {
 
     /// The path in the input of mdBook.
     fn place(&self) -> PathBuf {
+        // GitHub Pages and some web servers hide folders such as `.github`.
+        let path = self.path.to_string_lossy();
+        let visible = path.trim_start_matches('.');
+
         let in_site = match self.path.strip_prefix("docs") {
             Ok(in_docs) => in_docs.to_owned(),
-            // Some web servers hide folders such as `.github`.
-            Err(_) => {
-                Path::new("repository").join(self.path.to_string_lossy().trim_start_matches('.'))
-            }
+            Err(_) => Path::new("repository").join(visible),
         };
         match self.kind {
             Kind::Markdown if in_site.ends_with("README.md") => in_site.with_file_name("index.md"),
@@ -86,7 +87,7 @@ impl Entry {
             // mdBook renders `notes.md` as `notes.html`, which would replace the file of that name.
             Kind::Html => in_site.with_extension("page.html"),
             // `book.toml` keeps this folder out of the search index.
-            Kind::Source | Kind::Folder => format!("source/{}.md", self.path.display()).into(),
+            Kind::Source | Kind::Folder => format!("source/{visible}.md").into(),
         }
     }
 }
