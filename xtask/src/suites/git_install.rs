@@ -56,8 +56,8 @@ fn install(workspace: &Workspace, folder: &Path) -> Result<()> {
     command.args(install_arguments(&readme, &url)?);
     command.current_dir(folder);
     command.env("CARGO_INSTALL_ROOT", folder);
-    // With one folder, the two packages share the libraries that they build.
-    command.env("CARGO_TARGET_DIR", folder.join("target"));
+    // The command itself must let the two packages share their libraries.
+    command.env_remove("CARGO_TARGET_DIR");
     // `cargo x` has passed these on to this process, but a user has none of them.
     for name in configured_variables(&workspace.read(".cargo/config.toml")?) {
         command.env_remove(name);
