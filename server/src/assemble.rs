@@ -2,6 +2,7 @@
 
 use crate::backends::Backends;
 use crate::cluster::ClusterNode;
+use crate::daemon::Launcher;
 use crate::error::{Error, message};
 use crate::event_loop::EventLoop;
 use crate::host::{ServerHost, StopSource};
@@ -50,6 +51,7 @@ pub(crate) struct Settings {
     pub(crate) config_file: Option<PathBuf>,
     pub(crate) log: Log,
     pub(crate) supervisor: Supervisor,
+    pub(crate) launcher: Launcher,
     /// The ports and the folder of a test server.
     pub(crate) test: Option<Arc<Launch>>,
 }
@@ -138,6 +140,7 @@ impl Assembly {
             lazyfree: Lazyfree::new(sockets.waker()),
             resolver: Resolver::new(sockets.waker()),
             supervisor: settings.supervisor,
+            launcher: settings.launcher,
             loading_reports: LoadingReports::default(),
             resources,
             invoked,

@@ -1,5 +1,5 @@
 //! `daemonize yes`: the server continues in the background, and the command that started it ends when clients can
-//! connect.
+//! connect, and the server has accepted its files. A daemon without a log file has no other place to say that it refuses them.
 //!
 //! Shape: the server continues in a child process, and the first process waits for its report through a pipe:
 //! [`STARTED`], or why the server could not start. Without a report, the child has died.
@@ -9,16 +9,16 @@ use crate::config_file::reason;
 use dovetail_backends::sys::process::{self, Forked, PipeMode};
 use dovetail_backends::sys::{Fd, alloc};
 use dovetail_seam::poller::SystemError;
-use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The message through which the daemon tells the waiting parent process that clients can connect.
 const STARTED: &[u8] = b"\0";
 
 /// The pipe to the parent process that waits for this daemon to start; `None` if no process waits.
-#[derive(Debug, Default)]
-pub(crate) struct Launcher(RefCell<Option<File>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Launcher(Arc<Mutex<Option<File>>>);
 
 impl Launcher {
     /// Forks and continues in the background, without a terminal. Must be called before any thread is started.
@@ -30,10 +30,10 @@ impl Launcher {
         }
         process::detach()?;
         alloc::resume_background_threads();
-        Ok(Self(RefCell::new(Some(to.into()))))
+        Ok(Self(Arc::new(Mutex::new(Some(to.into())))))
     }
 
-    /// Reports that clients can connect, so that the waiting process exits with success.
+    /// Reports that clients can connect, so that the waiting process exits with success. Only the first report counts.
     pub(crate) fn report_started(&self) {
         self.report(STARTED);
     }
@@ -44,7 +44,8 @@ impl Launcher {
     }
 
     fn report(&self, text: &[u8]) {
-        if let Some(mut to) = self.0.take() {
+        let pipe = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(mut to) = pipe {
             // Writing fails if the waiting process was killed. Then there is nothing to report.
             let _ignored = to.write_all(text);
         }

@@ -1,5 +1,6 @@
 //! The process as the engine sees it: log, signals, listeners, child processes, and the configuration file.
 
+use crate::daemon::Launcher;
 use crate::listeners::Listeners;
 use crate::logging::{Log, Role};
 use crate::oom_score::{OomScore, Process};
@@ -82,6 +83,7 @@ pub(crate) struct ServerHost {
     pub(crate) lazyfree: Lazyfree,
     pub(crate) resolver: Resolver,
     pub(crate) supervisor: Supervisor,
+    pub(crate) launcher: Launcher,
     pub(crate) loading_reports: LoadingReports,
     pub(crate) resources: Resources,
     /// How this process was started, for DEBUG RESTART; `None` if it cannot be started again.
@@ -329,6 +331,7 @@ impl ProcessHost for ServerHost {
     }
 
     fn on_loading(&mut self, loaded: u64, total: u64) {
+        self.launcher.report_started();
         let reports = &mut self.loading_reports;
         let now = clock::monotonic();
         // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
@@ -346,6 +349,7 @@ impl ProcessHost for ServerHost {
             self.log.line(log_event::READY, &line);
         }
         supervisor::log_failure(&self.log, self.supervisor.notify_ready());
+        self.launcher.report_started();
         if let Some(line) = self.ready_line.take() {
             line.print();
         }

@@ -2,6 +2,7 @@
 
 use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
+use crate::daemon::Launcher;
 use crate::error::{Error, typed};
 use crate::host::StopSource;
 use crate::logging::{Log, Role};
@@ -172,6 +173,7 @@ fn run_server(
         config_file: None,
         log,
         supervisor: Supervisor::Unsupervised,
+        launcher: Launcher::default(),
         // The folder of a test server must outlive the engine.
         test: test.clone(),
     };

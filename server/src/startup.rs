@@ -66,15 +66,15 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
             let loaded = config_file::load(&sources, &backends)?;
             // A test server would come back on another port.
             let invoked = invoked.filter(|_| test.is_none());
-            serve(&sources, loaded, test.as_ref(), |settings, launcher| {
-                run(settings, launcher, test.as_ref(), invoked, backends)
+            serve(&sources, loaded, test.as_ref(), |settings| {
+                run(settings, test.as_ref(), invoked, backends)
             })
         }
         Invocation::Sentinel(mut sources) => {
             let test = TestProcess::prepare(&mut sources, Kind::Sentinel)?;
             let (loaded, directives) = sentinel::load(&sources, &backends)?;
-            serve(&sources, loaded, test.as_ref(), |settings, launcher| {
-                run_sentinel(settings, launcher, test.as_ref(), directives, &backends)
+            serve(&sources, loaded, test.as_ref(), |settings| {
+                run_sentinel(settings, test.as_ref(), directives, &backends)
             })
         }
     });
@@ -135,17 +135,17 @@ fn serve(
     sources: &Sources,
     mut loaded: Loaded,
     test: Option<&TestProcess>,
-    run: impl FnOnce(Settings, &Launcher) -> Result<()>,
+    run: impl FnOnce(Settings) -> Result<()>,
 ) -> Result<ExitCode> {
     let test = test.map(|test| Arc::clone(&test.launch));
     if let Some(launch) = &test {
         launch.complete(&mut loaded)?;
     }
 
-    let (settings, launcher) = prepare(loaded, test)?;
-    let log = settings.log.clone();
+    let settings = prepare(loaded, test)?;
+    let (log, launcher) = (settings.log.clone(), settings.launcher.clone());
     log_start(sources, &settings.config, &log);
-    let Err(error) = run(settings, &launcher) else {
+    let Err(error) = run(settings) else {
         return Ok(ExitCode::SUCCESS);
     };
     let line = with_checker_path(message(&error));
@@ -167,7 +167,7 @@ fn with_checker_path(line: String) -> String {
 }
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.
-fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launcher)> {
+fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<Settings> {
     let Loaded {
         config,
         file,
@@ -208,14 +208,14 @@ fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launc
     // If syslog cannot be opened, the report of a crash is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
     panic::install(log.path().map(PathBuf::from), syslog, test.is_some())?;
-    let settings = Settings {
+    Ok(Settings {
         config,
         config_file: file,
         log,
         supervisor,
+        launcher,
         test,
-    };
-    Ok((settings, launcher))
+    })
 }
 
 /// Logs the first lines: the version, and whether a configuration was given.
@@ -245,7 +245,6 @@ fn log_start(sources: &Sources, config: &Config, log: &Log) {
 /// Sets up the process, creates the server, and runs it until it shuts down.
 fn run(
     mut settings: Settings,
-    launcher: &Launcher,
     test: Option<&TestProcess>,
     invoked: Option<Invoked>,
     backends: Backends,
@@ -291,8 +290,6 @@ fn run(
         log.line(event, &line);
     }
 
-    // If the server is a daemon, its parent process waits for this report.
-    launcher.report_started();
     let ended = assembly.run();
     supervisor::log_failure(log, settings.supervisor.notify_stopping());
     ended
@@ -329,7 +326,6 @@ fn what_is_kept(config: &Config) -> String {
 /// Sets up the process, creates the sentinel, and runs it until it shuts down.
 fn run_sentinel(
     mut settings: Settings,
-    launcher: &Launcher,
     test: Option<&TestProcess>,
     directives: sentinel::Directives,
     backends: &Backends,
@@ -357,7 +353,7 @@ fn run_sentinel(
 
     // A supervisor may send signals and look for the pid file from now on.
     supervisor::log_failure(log, settings.supervisor.notify_ready());
-    launcher.report_started();
+    settings.launcher.report_started();
     if let Some(test) = test {
         test.watch_parent(config)?;
         ReadyLine::new(config, &event_loop.addresses())?.print();

@@ -391,7 +391,34 @@ fn a_daemon_that_cannot_start_says_why(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+fn a_daemon_that_refuses_its_files_says_why(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let root = TempDir::new()?;
+    let mut first = Started::new(setup, &root, &["--dir", "{root}"])?;
+    let mut client = first.client()?;
+    until("the server to take a write", || {
+        Ok(client.expect("SET key value", "+OK\r\n").ok())
+    })?;
+    drop(first);
+
+    let arguments = [
+        "--daemonize",
+        "yes",
+        "--dir",
+        "{root}",
+        "--appendonly",
+        "no",
+    ];
+    let mut started = Started::new(setup, &root, &arguments)?;
+    let (code, output) = (started.wait()?, started.output());
+    ensure!(code == 1 && output.contains("would ignore it"), "{output}");
+    Ok(())
+}
+
 one_poller!(
+    a_daemon_that_refuses_its_files_says_why,
     a_daemon_accepts_clients_when_its_command_has_ended,
     a_daemon_keeps_the_threads_of_the_allocator,
     a_daemon_that_cannot_start_says_why,
