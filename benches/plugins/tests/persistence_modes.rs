@@ -16,7 +16,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_dovetail-plugins");
 fn side_by_side(folder: &Path) -> String {
     fs::read_to_string(folder.join("paper/persistence-side-by-side.csv"))
         .expect("the table was exported")
-        .replace("rdb (saturated)", "rdb (default)")
+        .replace("hybrid-everysec (saturated)", "hybrid-everysec (default)")
         .replace(" (saturated)", "")
 }
 
@@ -48,7 +48,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     assert_eq!(
         // It is there only if the kernel allows it.
         names.join(" ").replace(" direct-always", ""),
-        "none rdb (default) aof-no aof-everysec aof-always hybrid-no hybrid-everysec hybrid-always \
+        "none rdb aof-no aof-everysec aof-always hybrid-no hybrid-everysec (default) hybrid-always \
          one-file-no one-file-everysec one-file-always \
          group-commit-no group-commit-everysec group-commit-always remote-always"
     );

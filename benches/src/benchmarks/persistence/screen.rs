@@ -57,12 +57,12 @@ const RESETS: [(&str, &str); 3] = [
 const NO_SYNC_ON_REWRITE: &str = "no-appendfsync-on-rewrite";
 
 const RDB: &str = "rdb";
-/// What a server does without a configuration, and with an AOF in its default format.
+/// What a server does without a configuration, and then with another `appendonly` or `appendfsync` alone.
 const DEFAULTS: [&str; 5] = [
+    "hybrid-everysec",
     RDB,
     "hybrid",
     "hybrid-no",
-    "hybrid-everysec",
     "hybrid-always",
 ];
 const DEFAULT_SAVE_RULES: &str = "3600 1 300 100 60 10000";
@@ -616,7 +616,7 @@ mod tests {
         ];
         let text = text_of(screen, &rows);
         assert!(
-            text.contains("Do not accept") && text.contains("rdb (default)"),
+            text.contains("Do not accept") && text.contains("hybrid-everysec (default)"),
             "{text}"
         );
     }

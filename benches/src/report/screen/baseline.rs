@@ -118,7 +118,7 @@ impl<'a> Baseline<'a> {
         ))
     }
 
-    /// Such as "rdb, the default".
+    /// Such as "async, the default".
     pub(crate) fn description(&self) -> String {
         let role = if self.is_recorded {
             "your present setup"
