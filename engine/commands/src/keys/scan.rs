@@ -160,8 +160,8 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         |position, seen| {
             db.scan(position, &mut |entry| {
                 *seen += 1;
-                let is_wanted = filter.accepts(entry.key()) && is_listed(entry.key());
-                if is_wanted && is_of_kind(entry, options.kind) {
+                let is_wanted = filter.accepts(entry.key()) && is_of_kind(entry, options.kind);
+                if is_wanted && is_listed(entry.key()) {
                     ctx.reply.bulk(entry.key());
                     written += 1;
                 }
@@ -175,6 +175,7 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Whether `entry` passes the TYPE filter of SCAN.
+#[inline]
 fn is_of_kind(entry: Entry<'_>, kind: Option<&[u8]>) -> bool {
     let Some(kind) = kind else { return true };
     match kind_of(entry) {

@@ -740,11 +740,11 @@ impl Db {
     /// Visits all keys that have not expired. It is faster than a scan, which reads most buckets several times.
     pub fn each_key(&self, mut visit: impl FnMut(Entry<'_>)) {
         let now_ms = self.now_ms();
-        let Ok(()) = self.store.each_in_table_order::<Infallible>(&mut |entry| {
+        let Ok(()) = self.store.each_in_table_order(&mut |entry| {
             if is_alive(entry, now_ms) {
                 visit(entry);
             }
-            Ok(())
+            Ok::<(), Infallible>(())
         });
     }
 

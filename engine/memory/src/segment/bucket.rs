@@ -113,6 +113,15 @@ impl Bucket {
         self.meta() >> STASH_COUNT_SHIFT
     }
 
+    /// A bit set of the used slots whose home bucket is `home`.
+    #[inline]
+    pub(super) fn slots_of_home(&self, home: usize) -> u8 {
+        (0..BUCKET_SLOTS).fold(0, |chosen, slot| {
+            let item = self.slot(slot);
+            chosen | u8::from(item.home() == home && !item.is_empty()) << slot
+        })
+    }
+
     /// A bit set of the used slots whose key has a 1 at position `bit` of its hash prefix.
     #[inline]
     pub(super) fn slots_with_bit(&self, bit: u32) -> u8 {

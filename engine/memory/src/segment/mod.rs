@@ -419,14 +419,15 @@ impl Segment {
     }
 
     /// Calls `visit` with the position of every item whose home bucket is `home`.
+    #[inline]
     pub(crate) fn each_of_home(&self, home: usize, mut visit: impl FnMut(SlotPos)) {
         self.each_bucket_of_home(home, |bucket| {
-            for slot in 0..BUCKET_SLOTS {
-                let pos = SlotPos { bucket, slot };
-                let item = self.slot(pos);
-                if !item.is_empty() && item.home() == home {
-                    visit(pos);
-                }
+            // A branch for each slot would often be mispredicted.
+            let mut slots = self.buckets[bucket].slots_of_home(home);
+            while slots != 0 {
+                let slot = slots.trailing_zeros() as usize;
+                visit(SlotPos { bucket, slot });
+                slots &= slots - 1;
             }
         });
     }

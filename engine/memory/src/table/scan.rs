@@ -31,6 +31,7 @@ impl PrefixRange {
     const ALL: Self = Self(1);
 
     /// The range and the home bucket that `cursor` names.
+    #[inline]
     fn of_cursor(cursor: u64) -> (Self, usize) {
         let node = low_u32(cursor >> BUCKET_BITS) % (2 * PREFIX_END);
         let bucket = index(cursor % (1 << BUCKET_BITS));
@@ -40,14 +41,17 @@ impl PrefixRange {
         (Self(node), bucket)
     }
 
+    #[inline]
     fn cursor(self, bucket: usize) -> u64 {
         u64::from(self.0) << BUCKET_BITS | bucket as u64
     }
 
+    #[inline]
     const fn depth(self) -> u32 {
         self.0.ilog2()
     }
 
+    #[inline]
     const fn prefixes(self) -> Range<u32> {
         let free_bits = PREFIX_BITS - self.depth();
         let start = (self.0 << free_bits) % PREFIX_END;
@@ -55,11 +59,13 @@ impl PrefixRange {
     }
 
     /// The first part of the range that has at least `depth`.
+    #[inline]
     const fn narrowed(self, depth: u32) -> Self {
         Self(self.0 << depth.saturating_sub(self.depth()))
     }
 
     /// The widest range that begins where this one ends; `None` after the last.
+    #[inline]
     fn next(self) -> Option<Self> {
         let node = self.0 + 1;
         (!node.is_power_of_two()).then(|| Self(node >> node.trailing_zeros()))
@@ -74,7 +80,7 @@ impl<T> Table<T> {
     /// The first error of `visit`.
     pub fn each_in_table_order<E>(
         &self,
-        visit: &mut dyn FnMut(EntryRef<'_, T>) -> Result<(), E>,
+        visit: &mut (impl FnMut(EntryRef<'_, T>) -> Result<(), E> + ?Sized),
     ) -> Result<(), E> {
         let mut positions = [SlotPos { bucket: 0, slot: 0 }; SLOTS];
         for (_, segment) in self.directory.all_segments() {
@@ -97,7 +103,7 @@ impl<T> Table<T> {
     /// `cursor`: 0 to start, then the result of the last call. Any other number is harmless. Every entry that
     /// is in the store from the first call to the last is visited at least once. An entry can be visited
     /// again if segments are merged or split meanwhile.
-    pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(EntryRef<'_, T>)) -> u64 {
+    pub fn scan(&self, cursor: u64, visit: &mut (impl FnMut(EntryRef<'_, T>) + ?Sized)) -> u64 {
         let (range, bucket) = PrefixRange::of_cursor(cursor);
         let Some((segment, _)) = self.directory.at(range.prefixes().start) else {
             return 0;
