@@ -131,14 +131,26 @@ fn matches_paying<E>(
             pattern_pos += used;
             text_pos += 1;
         } else if let Some((behind_star, tried)) = retry {
-            // Let the last `*` match one more byte.
-            retry = Some((behind_star, tried + 1));
+            // Let the last `*` match one more byte, and then all bytes at which the rest of the pattern cannot begin.
+            let skipped = bytes_before(pattern[behind_star], &text[tried + 1..], fold);
+            pay(skipped)?;
             pattern_pos = behind_star;
-            text_pos = tried + 1;
+            text_pos = tried + 1 + skipped;
+            retry = Some((pattern_pos, text_pos));
         } else {
             return Ok(false);
         }
     }
+}
+
+/// How many bytes at the start of `text` differ from `wanted`, a byte of a pattern. 0 if that byte is special.
+#[inline]
+fn bytes_before(wanted: u8, text: &[u8], fold: CaseFold) -> usize {
+    if is_special(wanted) {
+        return 0;
+    }
+    let differs = |byte: &&u8| fold.fold(**byte) != fold.fold(wanted);
+    text.iter().take_while(differs).count()
 }
 
 /// Whether `pattern` contains `*`, `?` or `[`, and so is more than a plain name.
@@ -274,6 +286,16 @@ mod tests {
         ] {
             assert!(!glob(pattern, text), "{pattern} {text}");
         }
+    }
+
+    #[test]
+    fn a_star_tries_every_place_where_the_rest_can_begin() {
+        for pattern in ["*:meta", "*\\:meta", "*[:]meta", "*?meta", "*:m*:m*"] {
+            assert!(glob(pattern, "user:1::me:meta"), "{pattern}");
+            assert!(!glob(pattern, "user:1:met"), "{pattern}");
+        }
+        assert!(matches(b"*M*y", b"abcmemorY", CaseFold::Insensitive));
+        assert!(!glob("*M*", "abcmemory"));
     }
 
     #[test]

@@ -65,7 +65,15 @@ impl<'a> NameFilter<'a> {
     #[inline]
     pub fn accepts(&self, name: &[u8]) -> bool {
         self.pattern
-            .is_none_or(|pattern| name.starts_with(self.prefix) && self.matches(pattern, name))
+            .is_none_or(|pattern| self.has_prefix(name) && self.matches(pattern, name))
+    }
+
+    /// Looks at the first byte before it compares the rest, because a call of `memcmp` can take longer than all other work
+    /// for a key.
+    #[inline]
+    fn has_prefix(&self, name: &[u8]) -> bool {
+        self.prefix.is_empty()
+            || (name.first() == self.prefix.first() && name.starts_with(self.prefix))
     }
 
     fn matches(&self, pattern: &[u8], name: &[u8]) -> bool {
