@@ -74,21 +74,12 @@ impl<'a> Intset<'a> {
     /// # Errors
     /// If `value` is not in the set: the index at which to insert it.
     pub fn search(self, value: i64) -> Result<usize, usize> {
-        let mut low = 0;
-        let mut high = self.len();
-        // Check the end first: most sets are filled in ascending order, so new values usually belong there.
-        if high > 0 && self.get(high - 1) < value {
-            return Err(high);
+        let integers = &self.bytes[HEAD_BYTES..];
+        match self.width() {
+            2 => search(integers, value, |bytes| i16::from_le_bytes(bytes).into()),
+            4 => search(integers, value, |bytes| i32::from_le_bytes(bytes).into()),
+            _ => search(integers, value, i64::from_le_bytes),
         }
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.get(middle).cmp(&value) {
-                std::cmp::Ordering::Equal => return Ok(middle),
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-            }
-        }
-        Err(low)
     }
 
     /// Whether the set has `value`.
@@ -105,6 +96,21 @@ impl<'a> Intset<'a> {
     ) -> impl ExactSizeIterator<Item = i64> + DoubleEndedIterator + Clone + use<'a> {
         (0..self.len()).map(move |index| self.get(index))
     }
+}
+
+/// [`Intset::search`] for one width, so that no step of the search has to ask for the width.
+#[inline]
+fn search<const WIDTH: usize>(
+    integers: &[u8],
+    value: i64,
+    read: impl Fn([u8; WIDTH]) -> i64,
+) -> Result<usize, usize> {
+    let (integers, _) = integers.as_chunks::<WIDTH>();
+    // Check the end first: most sets are filled in ascending order, so new values usually belong there.
+    if integers.last().is_some_and(|last| read(*last) < value) {
+        return Err(integers.len());
+    }
+    integers.binary_search_by_key(&value, |bytes| read(*bytes))
 }
 
 /// Whether untrusted `bytes` are a valid intset: a known width, the stated number of integers, in strictly ascending

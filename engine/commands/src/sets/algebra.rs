@@ -276,6 +276,15 @@ pub(super) fn intersect(sets: &[Option<SetRef<'_>>], mut visit: impl FnMut(Item<
         return;
     };
 
+    // Batches save hashing and cache misses, and intsets have neither.
+    if sets.iter().all(|set| matches!(set, SetRef::Ints(_))) {
+        smallest.visit(|member| {
+            let is_common = others.iter().all(|other| other.contains_item(member));
+            !is_common || visit(member)
+        });
+        return;
+    }
+
     Batch::each(ScoredMembers::Set(*smallest), &mut |batch| {
         for other in others {
             batch.intersect(ScoredMembers::Set(*other), |score, _| score);
