@@ -371,6 +371,19 @@ mod tests {
     }
 
     #[test]
+    fn flushing_all_databases_changes_only_those_with_keys() {
+        let mut keyspace = Keyspace::new(1024, 1, Rc::new(HeapPages));
+        set(&mut keyspace, DbIndex(3), ExpireTime::Clear);
+        set(&mut keyspace, DbIndex(700), ExpireTime::At(9999));
+        assert!(keyspace.dbs.total().has_keys);
+
+        keyspace.flush_all();
+        assert_eq!(keyspace.dbs.tree.borrow().stale, [3, 700]);
+        assert!(keyspace.dbs.iter().all(Db::is_empty));
+        keyspace.dbs.check();
+    }
+
+    #[test]
     fn a_search_among_a_thousand_databases_looks_at_few_summaries() {
         let mut keyspace = Keyspace::new(1024, 1, Rc::new(HeapPages));
         keyspace.dbs.total();

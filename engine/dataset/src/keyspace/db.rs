@@ -869,6 +869,11 @@ impl Db {
         std::mem::swap(&mut self.idempotent_streams, &mut other.idempotent_streams);
     }
 
+    /// Whether the index of labels has entries. They can outlive their keys.
+    pub(super) fn has_labels(&self) -> bool {
+        !self.labels.is_empty()
+    }
+
     /// Empties the index of labels, before [`Self::take_contents`]. Returns the former one.
     pub(super) fn take_labels(&mut self) -> LabelIndex {
         std::mem::take(&mut self.labels)

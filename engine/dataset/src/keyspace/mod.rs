@@ -662,7 +662,13 @@ impl Keyspace {
     /// Empties all databases, and drops the data of modules beside the keys, as the search module drops its indexes.
     pub fn flush_all(&mut self) {
         for index in (0..).map(DbIndex).take(self.count()) {
-            self.flush(index);
+            // Most databases are empty. If they were borrowed mutably, each would have to be summarized again.
+            let db = &self.dbs[index.index()];
+            if db.is_empty() && !db.has_labels() {
+                db.observers.all_replaced();
+            } else {
+                self.flush(index);
+            }
         }
         let mut modules = self.common.modules.borrow_mut();
         self.common.count_changes(modules.blocks.len() as u64);
