@@ -5,6 +5,7 @@ pub(crate) mod pages;
 
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::Digits;
+use dovetail_command::budget::value_input;
 use dovetail_command::collections::{key_count, notify_key_miss, wait_deadline};
 use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::parse_positive;
@@ -201,5 +202,21 @@ impl<E: PopEnd> MultiPop<E> {
         let count = Digits::of_u64(count as u64);
         ctx.propagate_as(&[self.end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
         Ok(true)
+    }
+}
+
+/// Makes room in `reply` for all `len` elements of the collection in `entry`, if they are many, and so long that its memory is
+/// a close bound for their reply.
+#[inline]
+pub(crate) fn reserve_for_all(reply: &mut Reply<'_>, entry: Entry<'_>, len: usize) {
+    const MANY_ELEMENTS: usize = 1024;
+    const LONG_ELEMENT_BYTES: usize = 128;
+
+    if len < MANY_ELEMENTS {
+        return;
+    }
+    let bytes = usize::try_from(value_input(entry)).unwrap_or(0);
+    if bytes / len >= LONG_ELEMENT_BYTES {
+        reply.buf.reserve(bytes);
     }
 }

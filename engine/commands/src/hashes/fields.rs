@@ -1,7 +1,7 @@
 //! Hashes: reading, writing and removing fields.
 
 use super::{hash_of, row, set_fields};
-use crate::common::pages;
+use crate::common::{pages, reserve_for_all};
 use dovetail_command::collections::{read, read_number, remove_elements, reply_item};
 use dovetail_command::elements::{self, FIELDS};
 use dovetail_command::paged::{self, Replied};
@@ -250,6 +250,10 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, selection: Selection) -> Outcom
     let missing = |reply: &mut Reply<'_>| head(reply, 0);
     read(ctx, args, missing, |entry, reply| {
         let hash = hash_of(entry)?;
+        if selection == Selection::Both {
+            reserve_for_all(reply, entry, hash.len());
+        }
+
         let mut written = 0;
         head(reply, hash.len());
         hash.for_each(|field, value| {

@@ -3,7 +3,7 @@
 use super::paged::{self, Purpose};
 use super::pages;
 use super::{has_len, limits, list_of, row};
-use dovetail_command::budget::value_input;
+use crate::common::reserve_for_all;
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_key_miss, range_of, read, read_number, reply_item,
 };
@@ -13,9 +13,9 @@ use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::cold::ListQuery;
 use dovetail_dataset::keyspace::journal::GAPS_MAX;
-use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_resp::{Args, Reply};
@@ -119,8 +119,8 @@ fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let list = list_of(entry)?;
         let range = range_of(start, stop, list.len());
         let len = range.len();
-        if len >= LONG_LIST_LEN && len == list.len() {
-            reserve_for_list(reply, entry, len);
+        if len == list.len() {
+            reserve_for_all(reply, entry, len);
         }
 
         let mut written = 0;
@@ -132,19 +132,6 @@ fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         debug_assert_eq!(written, len, "the elements in the reply");
         Ok(())
     })
-}
-
-/// LRANGE sizes its reply in advance if it returns a whole list of at least this many elements.
-const LONG_LIST_LEN: usize = 1024;
-
-/// Makes room for all `len` elements of a list, if they are so long that its memory is a close bound for their reply.
-#[cold]
-fn reserve_for_list(reply: &mut Reply<'_>, entry: Entry<'_>, len: usize) {
-    const LONG_ELEMENT_BYTES: usize = 128;
-    let bytes = usize::try_from(value_input(entry)).unwrap_or(0);
-    if bytes / len >= LONG_ELEMENT_BYTES {
-        reply.buf.reserve(bytes);
-    }
 }
 
 /// Errors: checked in this order: no such key, wrong type, invalid index.
