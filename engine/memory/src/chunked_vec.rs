@@ -156,9 +156,17 @@ impl<T> ChunkedVec<T> {
 
 impl<T: Clone> Clone for ChunkedVec<T> {
     fn clone(&self) -> Self {
-        let mut copy = Self::new();
-        self.iter().for_each(|item| copy.push(item.clone()));
-        copy
+        let copy_of = |chunk: &Vec<T>| {
+            let mut copy = Vec::with_capacity(room::<T>(chunk.len()));
+            copy.extend_from_slice(chunk);
+            copy
+        };
+        let chunks: Vec<_> = self.chunks.iter().map(copy_of).collect();
+        Self {
+            bytes: room_bytes(&chunks) + chunks.iter().map(room_bytes).sum::<usize>(),
+            chunks,
+            len: self.len,
+        }
     }
 }
 
@@ -183,7 +191,12 @@ mod tests {
             steps.check();
             assert!((0..round).all(|n| *steps.at(n) == [n, n + 1]));
             assert_eq!(steps.iter().count(), round);
-            steps.clone().check();
+
+            let mut copy = steps.clone();
+            assert!(copy.iter().eq(steps.iter()));
+            copy.push([0, 0]);
+            copy.check();
+
             for n in (0..round).rev() {
                 steps.at_mut(n)[1] += 1;
                 assert_eq!(steps.pop(), Some([n, n + 2]));
