@@ -13,6 +13,8 @@ use std::ops::Range;
 const CAPTURES_MAX: usize = 32;
 /// The maximum number of backtracking points that a match may have at a time.
 const CHOICES_MAX: usize = 32 * 1024;
+/// A run of bytes is matched in pieces of about this many steps, which are counted together.
+const RUN_STEPS: usize = 1024;
 
 /// The text or position that a pair of parentheses has captured.
 pub(super) enum Capture<'a> {
@@ -235,14 +237,30 @@ impl<'a> Matcher<'a> {
         state.item += 1;
         // Match greedily, and remember that fewer repetitions are possible too.
         let start = state.at;
-        while state.at - start < count_max && self.has_class(state.at, class.clone())? {
-            state.at += 1;
-        }
-        if state.at > start + count_min {
+        state.at += self.run_len(start, count_max, class)?;
+        // Nothing can fail after the last item.
+        if state.at > start + count_min && state.item < self.pattern.len() {
             self.choose(*state, Change::Fewer(start + count_min))
         } else {
-            Ok(state.at == start + count_min)
+            Ok(state.at >= start + count_min)
         }
+    }
+
+    /// How many bytes from offset `start` on are in `class`, a range of the pattern; at most `most`.
+    fn run_len(&mut self, start: usize, most: usize, class: Range<usize>) -> Result<usize> {
+        let class = &self.pattern[class];
+        let rest = &self.text[start..];
+        let mut len = 0;
+        for piece in rest[..most.min(rest.len())].chunks(RUN_STEPS.div_ceil(class.len())) {
+            let members = piece.iter().take_while(|byte| is_in(class, **byte)).count();
+            len += members;
+            self.count(members * class.len())?;
+            if members < piece.len() {
+                break;
+            }
+        }
+        self.count(class.len())?;
+        Ok(len)
     }
 
     fn choose(&mut self, state: MatchState, change: Change) -> Result<bool> {
@@ -370,7 +388,7 @@ pub(super) fn choices(pattern: &[u8]) -> usize {
     choices
 }
 
-#[inline]
+#[inline(always)]
 fn is_in(class: &[u8], byte: u8) -> bool {
     match class {
         [b'.'] => true,

@@ -68,6 +68,16 @@ fn a_plain_text_is_found_in_a_long_one() {
 }
 
 #[test]
+fn a_long_run_of_a_class_is_matched_whole() {
+    let source = "local runs, lens = {}, {} \
+                  for len = 1, 1100 do runs[len] = ('a'):rep(len) end \
+                  for run in table.concat(runs, ','):gmatch('[^,]+') do lens[#lens + 1] = #run end \
+                  for len = 1, 1100 do assert(lens[len] == len) end \
+                  return #lens";
+    assert_eq!(result_of(source), ":1100\r\n");
+}
+
+#[test]
 fn errors_with_long_texts_name_the_place_in_the_script() {
     for (call, error) in [
         ("text:find('(')", "unfinished capture"),
