@@ -209,7 +209,7 @@ fn all_tables(report: &[Published], files: &mut Texts) -> Result<String> {
                     let name = export::file_name(&format!("{} {title}", section.name));
                     let alt = title.trim_end();
                     text += &format!(
-                        "\n<img src=\"figures/{name}.svg\" width=\"800\" alt=\"{alt}\">\n"
+                        "\n<img src=\"../../figures/{name}.svg\" width=\"800\" alt=\"{alt}\">\n"
                     );
                     let svg = if block.title == headline::METRIC {
                         headline::file(section)?
@@ -234,7 +234,7 @@ fn specification(published: &Published, files: &mut Texts) -> Result<String> {
     let mut text = format!("    {}\n\n{}", section.command, conditions_of(published));
     if let Some(chart) = summary.open.iter().find_map(|block| block.charts.first()) {
         files.push(("docs/figures/spec.svg".to_owned(), chart.file()));
-        text += "\n<img src=\"figures/spec.svg\" width=\"800\" alt=\"The speedups of all scenarios, sorted\">\n";
+        text += "\n<img src=\"../../figures/spec.svg\" width=\"800\" alt=\"The speedups of all scenarios, sorted\">\n";
     }
     Ok(text + &summary.markdown())
 }
