@@ -497,6 +497,11 @@ impl PersistenceState {
     }
 
     pub(super) fn record_failure(&mut self, purpose: SaveKind, why: SeamError) {
+        if purpose == SaveKind::Base {
+            // A protection that has failed must not hold up replies.
+            self.missing_base = None;
+        }
+
         let record = self.history_mut(purpose);
         record.failure = Some(why);
         record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);

@@ -298,7 +298,7 @@ impl PersistenceState {
 
     /// How long automatic rewrites are delayed after several failures: first by a minute, then by twice as
     /// long each time.
-    fn delay_after_failures(&self) -> Option<Micros> {
+    pub(super) fn delay_after_failures(&self) -> Option<Micros> {
         let failures = self.rewrites.failures_in_a_row;
         let doublings = failures.checked_sub(FAILURES_WITHOUT_DELAY)?.min(6);
         Some(Micros(FIRST_DELAY.0 << doublings).min(DELAY_MAX))

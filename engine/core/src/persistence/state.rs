@@ -581,7 +581,8 @@ impl PersistenceState {
             self.advance_transition(now, &mut next);
         }
         next.needs_base |= self.has_outdated_aof();
-        if !next.needs_base || self.rewrites.failure.is_some() {
+        // After repeated failures, the next attempt is minutes away, and no reply can wait for that.
+        if !next.needs_base || self.delay_after_failures().is_some() {
             self.missing_base = None;
         } else if let Some(MissingBase::AwaitedFrom(offset)) = self.missing_base {
             next.released = next.released.min(offset);
