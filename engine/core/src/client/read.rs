@@ -385,10 +385,11 @@ impl Requests {
 /// Gives a client the bulk share of input, or takes it away. Other servers keep theirs, and strangers get none.
 #[cold]
 fn choose_share(server: &mut ServerState, id: ConnId, is_bulk: bool) {
-    let exempt = SessionFlags::REPLICA | SessionFlags::SLOT_PEER | SessionFlags::AUTH_REQUIRED;
+    let exempt = SessionFlags::REPLICA | SessionFlags::SLOT_PEER;
     let Some(Conn { session, .. }) = server.clients.get_mut(id) else {
         return;
     };
+    let is_bulk = is_bulk && !session.has(SessionFlags::AUTH_REQUIRED);
     if session.has(SessionFlags::BULK_SHARE) == is_bulk || session.has(exempt) || id.is_link() {
         return;
     }
