@@ -110,7 +110,19 @@ fn search<const WIDTH: usize>(
     if integers.last().is_some_and(|last| read(*last) < value) {
         return Err(integers.len());
     }
-    integers.binary_search_by_key(&value, |bytes| read(*bytes))
+
+    // The search of the standard library has no branches, which is slower for the ascending lookups of an intersection.
+    let mut low: usize = 0;
+    let mut high = integers.len();
+    while low < high {
+        let middle = low.midpoint(high);
+        match read(integers[middle]).cmp(&value) {
+            std::cmp::Ordering::Equal => return Ok(middle),
+            std::cmp::Ordering::Less => low = middle + 1,
+            std::cmp::Ordering::Greater => high = middle,
+        }
+    }
+    Err(low)
 }
 
 /// Whether untrusted `bytes` are a valid intset: a known width, the stated number of integers, in strictly ascending
