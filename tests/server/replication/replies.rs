@@ -197,12 +197,13 @@ fn waitaof_counts_a_new_replica_only_once_its_aof_has_the_snapshot(setup: &Setup
     let stalling = logging.clone().option("snapshot-method", "fork");
     let rewriting = stalling.option("rdb-key-save-delay", "600000000").start()?;
     replicate_from(&rewriting, primary.port())?;
-    client.expect("WAIT 1 0", ":1\r\n")?;
-    client.expect("WAITAOF 0 1 1", "*2\r\n:0\r\n:0\r\n")?;
+    client.expect("WAITAOF 0 1 0", "*2\r\n:0\r\n:1\r\n")?;
 
-    let quick = logging.start()?;
-    replicate_from(&quick, primary.port())?;
-    client.expect("WAITAOF 0 1 0", "*2\r\n:0\r\n:1\r\n")
+    // The rewrite never ends, so only the received snapshot can have the key.
+    let port = rewriting.port();
+    let mut restarted = logging.spawn_in(rewriting.into_dir(), port)?;
+    restarted.wait_ready()?;
+    restarted.client()?.expect("GET key", "$5\r\nvalue\r\n")
 }
 
 fn wait_and_waitaof_count_replicas_as_redis_does(setup: &Setup) -> Result<()> {

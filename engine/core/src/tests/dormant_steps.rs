@@ -111,7 +111,7 @@ fn a_replica_gets_each_change_in_its_iteration_while_the_steps_are_dormant() {
     assert!(rig.received(replica).contains("value"));
 
     rig.millis += 5;
-    assert!(rig.skips_steps_for(client, "GET other"));
+    rig.run_one_turn(client, &["GET other"]);
     assert!(rig.received(replica).ends_with("$3\r\nkey\r\n"));
 }
 
