@@ -58,6 +58,7 @@ const REGRESSIONS: &str = "\
     list dump,\
     list sort,\
     string 16000-values bulk-loaders,\
+    string 1600-values typical-elements 48-mb-among-keys bulk-loaders tight-memory,\
     string 16000-values stalled-readers,\
     list serve steady-writes slow-link,\
     list serve steady-writes slow-link small-disk,\

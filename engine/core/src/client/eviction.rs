@@ -109,6 +109,11 @@ impl Clients {
         }
     }
 
+    /// Whether the limit has room for `bytes` in each client.
+    pub(super) fn may_each_hold(&self, bytes: usize) -> bool {
+        self.len().saturating_mul(bytes) <= self.limit.bytes
+    }
+
     /// Whether clients use more than `bytes`, and one of them may be closed.
     #[inline]
     fn must_evict_above(&self, bytes: usize, config: &Config) -> bool {

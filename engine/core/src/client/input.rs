@@ -1,9 +1,12 @@
 //! The query buffer: the received bytes of an incomplete request.
 
 use dovetail_resp::{Args, Limits, Parser, Stop};
+use dovetail_seam::poller::Share;
 
 /// A full buffer makes room for so many pieces of input. Doubling alone would copy an MSET of 100 KB twice more.
 const PIECES_AHEAD: usize = 4;
+/// A larger buffer is replaced when most of it has been executed.
+const KEPT_BYTES_MAX: usize = 2 * Share::Client.bytes();
 
 /// The incomplete input of a connection.
 #[derive(Debug, Default)]
@@ -56,6 +59,10 @@ impl Partial {
         if self.start >= self.unread().len() {
             self.bytes.drain(..self.start);
             self.start = 0;
+            // Until its next input, the client would be charged for the room of a whole bulk share.
+            if len > 0 && self.bytes.capacity() > KEPT_BYTES_MAX {
+                self.bytes = self.bytes.as_slice().to_vec();
+            }
         }
     }
 }

@@ -385,6 +385,8 @@ impl Requests {
 /// Gives a client the bulk share of input, or takes it away. Other servers keep theirs, and strangers get none.
 #[cold]
 fn choose_share(server: &mut ServerState, id: ConnId, is_bulk: bool) {
+    // A client that has to wait keeps its share, beside the input that it had before.
+    let is_bulk = is_bulk && server.clients.may_each_hold(2 * Share::Bulk.bytes());
     let exempt = SessionFlags::REPLICA | SessionFlags::SLOT_PEER;
     let Some(Conn { session, .. }) = server.clients.get_mut(id) else {
         return;

@@ -30,6 +30,26 @@ fn only_long_arguments_earn_the_bulk_share() {
     }
 }
 
+#[test]
+fn the_bulk_share_does_not_cost_clients_their_connections() {
+    let mut rig = Rig::new();
+    let clients = [(); 8].map(|()| rig.connect());
+    let pipeline = wire(&[b"SET", b"page", &[b'v'; 8000]]).repeat(24);
+    rig.run(clients[0], &["CONFIG SET maxmemory-clients 1mb"]);
+
+    // Each piece ends inside a request, so each client keeps some input.
+    for piece in [&pipeline[..100], &pipeline[100..pipeline.len() - 100]] {
+        for client in clients {
+            rig.send(client, piece);
+            rig.end_iteration();
+        }
+    }
+    for client in clients {
+        assert!(!rig.is_closed(client));
+        assert_eq!(rig.peers[client].share, Share::Client);
+    }
+}
+
 /// If they did not wait, the commands after a blocking one would run before it.
 #[test]
 fn requests_behind_a_blocked_one_wait_for_it() {
