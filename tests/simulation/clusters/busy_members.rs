@@ -387,7 +387,8 @@ fn replicas_that_save_a_huge_value_do_not_hold_up_the_shard() {
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_read_does_not_count_the_expired_field_of_a_huge_hash_that_is_being_saved() {
-    let mut shard = Shard::start(3, &["snapshot-method slices", "rdb-key-save-delay 100000"]);
+    // Each field is a part of its own, so the save takes two seconds.
+    let mut shard = Shard::start(3, &["snapshot-method slices", "rdb-key-save-delay 20000"]);
     let text = "x".repeat(100_000);
     for field in 0..100 {
         let write = ["HSET", "huge", &field.to_string(), &text];
@@ -397,6 +398,8 @@ fn a_read_does_not_count_the_expired_field_of_a_huge_hash_that_is_being_saved() 
     shard.cluster.ask(shard.primary, &expire);
     shard.cluster.ask(shard.primary, &["BGSAVE"]);
     shard.cluster.run_for(Micros::from_millis(200));
+    let info = shard.cluster.ask(shard.primary, &["INFO", "persistence"]);
+    assert!(info.unwrap().text().contains("rdb_bgsave_in_progress:1"));
 
     let len = shard.cluster.ask(shard.primary, &["HLEN", "huge"]);
     assert_eq!(len, Some(Value::Integer(99)));
