@@ -74,7 +74,7 @@ fn power_failure_takes_acknowledged_writes_unless_each_is_synced() {
     for (index, name) in names.iter().enumerate() {
         if name.ends_with("always") {
             assert!(lost[index] == 0.0 && kept[index] > 0.0, "{name}: {record}");
-        } else if !name.ends_with("everysec") {
+        } else if !name.contains("everysec") {
             assert!(lost[index] > 0.0 && kept[index] == 0.0, "{name}: {record}");
         }
     }
