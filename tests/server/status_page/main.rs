@@ -107,7 +107,7 @@ fn full_memory_shows_the_limit_and_a_remedy() -> Result<()> {
 
 #[test]
 fn a_hidden_tab_warns_in_its_title() -> Result<()> {
-    let (mut server, mut page) = start(launch()?, DESKTOP)?;
+    let (server, mut page) = start(launch()?, DESKTOP)?;
     page.await_true("Object.defineProperty(document, 'hidden', { value: true }).hidden")?;
 
     let mut client = server.client()?;
